@@ -1,4 +1,4 @@
-"""Holds `launcher.py` at its released path, from which running programs of any version start their member."""
+"""Keeps `launcher.py` at its released path, which running programs of any version use to start their member."""
 
 import functools
 

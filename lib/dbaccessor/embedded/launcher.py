@@ -1,9 +1,9 @@
-"""The program that `launching` runs: `python launcher.py DIRECTORY`. It leaves a member behind, and exits at once.
+"""Forks a member and exits immediately. `launching` runs it as `python launcher.py DIRECTORY`.
 
-It takes the directory's lock before it imports anything large, because all workers of a server may run it together.
-It prints the member's pid, or 0 if the lock is taken. An error goes to stderr. Its stdin leads to the first client.
-
-The member is no child of the program, so a program that waits for all its children does not wait for the member.
+It acquires the directory's lock before importing anything large, because all of a server's workers may run it
+concurrently. It prints the member's pid, or 0 if the lock is already held. Errors go to stderr, and stdin is connected
+to the first client. The member is not a child of the program, so a program that waits for all its children does not
+wait for the member.
 """
 
 from __future__ import annotations
@@ -19,14 +19,15 @@ import sys
 from pathlib import Path
 from typing import Final
 
-# The program's `sys.path`, and the files that the member must read. PYTHONPATH would also run a `sitecustomize` there.
+# Passes the program's `sys.path` and the files that the member must be able to read. PYTHONPATH is not used, because it
+# would also run any `sitecustomize` on that path.
 VARIABLE: Final = "DBACCESSOR_LAUNCH"
 # The member's stderr. It is empty unless the member has crashed.
 CRASH_FILE: Final = "member.stderr"
 
 
 def _main(state_dir: Path) -> None:
-    search_path, needed = json.loads(os.environ.pop(VARIABLE))
+    search_path, required_files = json.loads(os.environ.pop(VARIABLE))
     _import_package(search_path)
     from dbaccessor.standalone import sockets
     from dbaccessor.standalone.process import owner
@@ -36,7 +37,7 @@ def _main(state_dir: Path) -> None:
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     with contextlib.ExitStack() as lock:
         try:
-            owner.become(state_dir, needed)
+            owner.become(state_dir, required_files)
             state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
             lock.enter_context(directory_lock.sole_owner(state_dir, sockets.LOCK))
             listener = sockets.listen(state_dir, lock)
@@ -56,7 +57,7 @@ def _main(state_dir: Path) -> None:
 
 
 def _import_package(search_path: list[str]) -> None:
-    """Import the `dbaccessor` that this file is part of, whatever the path would find."""
+    """Import the `dbaccessor` package that contains this file, regardless of what is on the search path."""
     sys.path[:] = dict.fromkeys([*search_path, *sys.path])
     spec = importlib.util.spec_from_file_location("dbaccessor", Path(__file__).parents[1] / "__init__.py")
     assert spec is not None and spec.loader is not None
@@ -65,11 +66,11 @@ def _import_package(search_path: list[str]) -> None:
 
 
 def _redirect_streams(state_dir: Path) -> None:
-    nothing = crash_file = os.open(os.devnull, os.O_RDWR)
+    devnull = crash_file = os.open(os.devnull, os.O_RDWR)
     with contextlib.suppress(OSError):
         crash_file = os.open(state_dir / CRASH_FILE, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_APPEND, 0o600)
-    for number, target in enumerate((nothing, nothing, crash_file)):
-        os.dup2(target, number)
+    for fd, target in enumerate((devnull, devnull, crash_file)):
+        os.dup2(target, fd)
     faulthandler.enable(all_threads=False)
 
 

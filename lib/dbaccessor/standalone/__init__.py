@@ -1,6 +1,6 @@
-"""A member that runs as a process of its own, started by `dbaccessor.connect` or `dbaccessor serve`.
+"""A member that runs as a separate process, started by `dbaccessor.connect` or `dbaccessor serve`.
 
-`program` runs in the application, and `process` in the member. The modules in this folder serve both sides.
+The `program` subpackage runs in the application, and `process` runs in the member. The other modules are used by both.
 """
 
 DEFAULT_DATABASE = "main"

@@ -1,6 +1,6 @@
-"""Converts single arguments of `dbaccessor.connect`, which often come from environment variables, to their types.
+"""Converts individual `dbaccessor.connect` arguments, which often come from environment variables, to their types.
 
-Each function raises Refused with the name of the argument, and what to give instead.
+On invalid input, each function raises Refused with the argument's name and the expected form.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _MAX_DIGITS: Final = 9
 
 
 def joined(argument: str, given: object) -> str:
-    """Return a list as one text with commas. A program may have split it in the middle of quotes or brackets."""
+    """Join a list into one comma-separated string. A program may have split it inside quotes or brackets."""
     if given is None or isinstance(given, str):
         return given or ""
     if not isinstance(given, Iterable) or isinstance(given, bytes | bytearray):
@@ -76,10 +76,10 @@ def private_path(
     if given is None:
         return None
     try:
-        if (literal := _path(given)).exists():
+        if (literal := _resolve(given)).exists():
             return literal
         text = spelling.clean(os.fspath(given))
-        path = _path(text)
+        path = _resolve(text)
         if not path.exists() and spelling.unexpanded(text):
             raise errors.Refused(f"the path in `{argument}` contains an unexpanded variable: use its value instead")
         may_be_missing = not must_exist and not pem.may_be_key(text)
@@ -92,7 +92,7 @@ def private_path(
     raise errors.Refused(f"`{argument}` must be a path, not a file's contents, and this path does not exist: {remedy}")
 
 
-def _path(given: str | os.PathLike[str]) -> Path:
-    if given == "":
+def _resolve(value: str | os.PathLike[str]) -> Path:
+    if value == "":
         raise ValueError("an empty path would mean the current directory")
-    return Path(given).expanduser().resolve()
+    return Path(value).expanduser().resolve()

@@ -1,4 +1,4 @@
-"""Carries one command and its reply between `dbaccessor` and a member, on a socket in the state directory."""
+"""Carries a command and its reply between `dbaccessor` and a member, over a socket in the state directory."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _REPLY_SECONDS: Final = 90.0
 class Request(msgspec.Struct, frozen=True, rename="kebab"):
     """A command that changes the member list.
 
-    `member` names the member to remove. `address` and `new_id` describe the member to add. "" means not given.
+    `member` is the member to remove. `address` and `new_id` describe the member to add. Omitted values are "".
     """
 
     command: Literal["add-member", "remove-member", "replace-member", "rebuild"]
@@ -43,7 +43,7 @@ class _Reply(msgspec.Struct, frozen=True):
 def serving(
     state_dir: Path, execute: Callable[[Request], Awaitable[str]]
 ) -> contextlib.AbstractAsyncContextManager[None]:
-    """Answer commands while the block runs. This process must own the state directory. Raises OSError."""
+    """Handle commands while the block runs. This process must own the state directory. Raises OSError."""
 
     async def answer(caller: Caller) -> None:
         with contextlib.suppress(OSError, ValueError):
@@ -70,17 +70,20 @@ async def _reply(line: bytes, execute: Callable[[Request], Awaitable[str]]) -> _
 
 
 def ask(state_dir: Path, request: Request) -> str:
-    """Return what the member has done. Raises Refused, NotReady, Indefinite, and OSError if no member listens."""
+    """Send a command and return the member's report.
+
+    Raises Refused, NotReady and Indefinite, or OSError if no member is listening.
+    """
     with socket.socket(socket.AF_UNIX) as stream:
         unix_sockets.connect(stream, state_dir, FILE_NAME, _REPLY_SECONDS)
         try:
             socket_codec.send_line(stream, request)
             reply = decoding.from_json(socket_codec.receive_reply(stream), _Reply)
         except (OSError, msgspec.DecodeError) as error:
-            unknown = (
+            message = (
                 "the member did not respond, so the outcome is unknown: see dbaccessor status, or repeat the command"
             )
-            raise errors.Indefinite(unknown) from error
+            raise errors.Indefinite(message) from error
     if reply.error:
         raise errors.class_named(reply.error)(without_node_ids(reply.text, "member"))
     return without_node_ids(reply.text, "member") if request.command == "rebuild" else reply.text

@@ -1,4 +1,4 @@
-"""Talks to a member's process without being its client. Health checks load this module, so it imports little."""
+"""Talks to a member process without registering as a client. Imports are kept small for health checks."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ _ASK_SECONDS: Final = 3.0
 
 
 def ask(state_dir: Path) -> State | None:
-    """Return the member's state, None if no member's process answers."""
-    with contextlib.closing(tell(state_dir, Ask(), _ASK_SECONDS)) as answers:
-        return next((answer for answer in answers if isinstance(answer, State)), None)
+    """Return the member's state, or None if no member process responds."""
+    with contextlib.closing(tell(state_dir, Ask(), _ASK_SECONDS)) as responses:
+        return next((response for response in responses if isinstance(response, State)), None)
 
 
 def known_ips(state_dir: Path) -> dict[str, tuple[str, ...]]:
@@ -28,7 +28,7 @@ def known_ips(state_dir: Path) -> dict[str, tuple[str, ...]]:
 
 
 def tell(state_dir: Path, message: Message, seconds: float) -> Generator[Message | None]:
-    """Send a message without being a client, and yield the answers until the member is gone, or silent for so long."""
+    """Send a message without becoming a client. Yield the responses until the member exits or `seconds` pass idle."""
     with socket.socket(socket.AF_UNIX) as stream, contextlib.suppress(OSError):
         if sockets.connect(state_dir, stream):
             stream.settimeout(seconds)

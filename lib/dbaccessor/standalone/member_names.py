@@ -1,4 +1,4 @@
-"""Reads how people name members: an address, a list of `[ID=]ADDRESS`, or one member by its id or address."""
+"""Parses user-supplied member references: an address, a list of `[ID=]ADDRESS`, or one member's id or address."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from dbaccessor import errors
 from dbaccessor.support.text import host_port, spelling
 
 _NOT_IN_AN_ID: Final = re.compile(rf"[\s=;{spelling.QUOTES}]|^[\[({{](?!.*[\])}}])")
-# As in "node 1=db1". The id has no dot or colon, so none of its words is an IP address or a full host name.
+# Matches an id with spaces, as in "node 1=db1". The id has no dot or colon, so none of its words is an IP address or a
+# fully qualified host name.
 _WITH_WORDS_AS_ID: Final = re.compile(r"\s*(\w[\w -]*?)\s*=\s*([\w.:\[\]-]+)\s*")
 
 
@@ -19,7 +20,7 @@ def parse(text: str, port: int) -> dict[str, str]:
     _refuse_variable("members", spelling.clean(text))
     if any(len(re.findall(r"\s#\s", line)) > 1 for line in text.splitlines()):
         raise errors.Refused("`members` has several comments on one line, which may hide members: remove them")
-    # An id may have spaces where they cannot be separators: the list has commas, and each entry has one id.
+    # An id may contain spaces if they cannot be separators: the list has commas, and each entry has one id.
     matches = [_WITH_WORDS_AS_ID.fullmatch(part) for part in spelling.clean(text).split(",") if part.strip()]
     if len(matches) > 1 and all(matches):
         return by_id(((match[1], match[2]) for match in matches if match), port)
@@ -36,18 +37,18 @@ def parse(text: str, port: int) -> dict[str, str]:
 
 def entry(argument: str, text: str) -> tuple[str, str]:
     """Return the id and the address in `[ID=]ADDRESS`. The id is "" if there is none. Raises Refused."""
-    member, _, given = spelling.clean(text).rpartition("=")
+    member, _, raw_address = spelling.clean(text).rpartition("=")
     member = spelling.trim(member)
     _refuse_variable(argument, member)
     if not is_plain_id(member):
         raise errors.Refused(
             f"`{argument}` has the invalid entry {text[:80]!r}: write each member as ADDRESS or ID=ADDRESS"
         )
-    return member, address(argument, given)
+    return member, address(argument, raw_address)
 
 
 def is_plain_id(member: str) -> bool:
-    """Return whether the id has nothing that a mistyped list would leave in it."""
+    """Return whether the id is free of the characters that a mistyped list would leave in it."""
     return member.isprintable() and not _NOT_IN_AN_ID.search(member) and not spelling.unexpanded(member)
 
 
@@ -55,36 +56,36 @@ def by_id(pairs: Iterable[tuple[str, str]], port: int) -> dict[str, str]:
     """Return pairs of id and address as a mapping. Raises Refused if two members share an id or an address."""
     addresses: dict[str, str] = {}
     owners: dict[tuple[str, int], str] = {}
-    for given_id, given in pairs:
-        found = address("members", given)
-        member = given_id or found
-        if addresses.setdefault(member, found) != found:
+    for explicit_id, raw_address in pairs:
+        normalized = address("members", raw_address)
+        member = explicit_id or normalized
+        if addresses.setdefault(member, normalized) != normalized:
             raise errors.Refused(f"`members` has two addresses for {member}: give each member a unique id")
-        if (owner := owners.setdefault(host_port.split(found, port), member)) != member:
-            raise errors.Refused(f"members {owner} and {member} both have {found}: give each its own host or port")
+        if (owner := owners.setdefault(host_port.split(normalized, port), member)) != member:
+            raise errors.Refused(f"members {owner} and {member} both have {normalized}: give each its own host or port")
     return addresses
 
 
 def find(word: str, addresses: Mapping[str, str], port: int) -> str | None:
-    """Return the id of the member that an id, an address or `ID=ADDRESS` names. None unless exactly one fits."""
-    for spelt in (word, spelling.clean(word)):
-        if spelt in addresses:
-            return spelt
-    member, _, given = spelling.clean(word).rpartition("=")
-    wanted = host_port.comparable(given, port)
-    found = [i for i, a in addresses.items() if host_port.comparable(a, port) == wanted and member in ("", i)]
-    return found[0] if len(found) == 1 else None
+    """Resolve an id, an address or `ID=ADDRESS` to a member id. Return None unless exactly one member matches."""
+    for candidate in (word, spelling.clean(word)):
+        if candidate in addresses:
+            return candidate
+    member, _, raw_address = spelling.clean(word).rpartition("=")
+    comparable = host_port.comparable(raw_address, port)
+    matches = [i for i, a in addresses.items() if host_port.comparable(a, port) == comparable and member in ("", i)]
+    return matches[0] if len(matches) == 1 else None
 
 
 def address(argument: str, given: str) -> str:
-    """Return a member's address in the spelling that we store. Raises Refused."""
-    found = host_and_port(argument, given)
-    if found.is_wildcard:
+    """Return a member's address in its normalized form. Raises Refused."""
+    parsed = host_and_port(argument, given)
+    if parsed.is_wildcard:
         raise errors.Refused(
-            f"{found.host} does not identify a machine: specify the address at which the other members reach this one,"
-            f" and pass {found.host} as `listen`"
+            f"{parsed.host} does not identify a machine: specify the address at which the other members reach this one,"
+            f" and pass {parsed.host} as `listen`"
         )
-    return str(found)
+    return str(parsed)
 
 
 def host_and_port(argument: str, given: str) -> host_port.HostPort:

@@ -1,6 +1,6 @@
-"""What a member's process and its clients say to each other, as one line of JSON for each message.
+"""The messages between a member process and its clients, each encoded as one line of JSON.
 
-The two may be of different versions. So a reader skips unknown messages and keys.
+The two sides may run different versions, so readers skip unknown messages and keys.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from dbaccessor import errors
 from dbaccessor.state import socket_codec
 from dbaccessor.status import Status, without_node_ids
 
-# What the member does if no other client is left. `yield` is `linger`, after the member has given leadership away.
+# What the member does if no other client is left. `yield` transfers leadership and then behaves like `linger`.
 Afterwards = Literal["stop", "linger", "yield"]
 
 
 class Hello(msgspec.Struct, frozen=True, tag=True):
-    """Makes the sender a client. It is sent again when `functions` has grown."""
+    """Registers the sender as a client. It is sent again whenever `functions` grows."""
 
     settings: dict[str, Any]
-    code: str  # The version and the place of the sender's `dbaccessor`.
+    code: str  # The version and location of the sender's `dbaccessor` package.
     functions: tuple[str, ...] = ()
     wants_debug: bool = False
 
@@ -30,7 +30,7 @@ class Hello(msgspec.Struct, frozen=True, tag=True):
 
 
 class Goodbye(msgspec.Struct, frozen=True, tag=True):
-    """Ends the sender's use of the member.
+    """Tells the member that the sender has finished using it.
 
     The member closes the connection when it has done what `afterwards` says. The sender need not be a client.
     """
@@ -39,7 +39,7 @@ class Goodbye(msgspec.Struct, frozen=True, tag=True):
 
 
 class Replace(msgspec.Struct, frozen=True, tag=True):
-    """`dbaccessor serve` wants the directory. The member stops, although it has clients."""
+    """Tells the member to stop even if it has clients, because `dbaccessor serve` needs the directory."""
 
 
 class Ask(msgspec.Struct, frozen=True, tag=True):
@@ -53,7 +53,7 @@ class State(msgspec.Struct, frozen=True, tag=True):
     members' host names.
     """
 
-    listens: bool = False  # No other program has the member's port.
+    listens: bool = False  # True once the member has confirmed that its port is free.
     is_ready: bool = False
     waits_for: str = ""
     functions: tuple[str, ...] = ()
@@ -62,7 +62,7 @@ class State(msgspec.Struct, frozen=True, tag=True):
 
     @classmethod
     def of(cls, status: Status) -> State:
-        # A member that finds no leader or no cluster has the cause in its other waits, so those come first.
+        # If a member has no leader or no cluster, its other waits explain why, so list those first.
         ordered = sorted(status.waits, key=lambda wait: wait.for_ in ("leader", "join"))
         waits = "; ".join(f"{wait.reason} ({wait.remedy})" if wait.remedy else wait.reason for wait in ordered)
         waits = without_node_ids(waits, "member")
@@ -75,7 +75,7 @@ class State(msgspec.Struct, frozen=True, tag=True):
 
 
 class Log(msgspec.Struct, frozen=True, tag=True):
-    """A record of the member's log, which the client passes to its logger `name`."""
+    """A log record from the member, which the client passes to the logger called `name`."""
 
     name: str
     level: int
@@ -89,7 +89,7 @@ class Ending(msgspec.Struct, frozen=True, tag=True):
     text: str = ""
 
     def failure(self) -> errors.DbAccessorError | None:
-        # To a program that waits for its member, any other failure is final.
+        # For a program that is waiting for its member, any other failure is permanent.
         kind = errors.class_named(self.error, among=(errors.LibraryTooOld, errors.NotReady))
         return kind(self.text) if self.error else None
 

@@ -1,7 +1,7 @@
-"""Reads the paths that people give to `connect` and `dbaccessor`. Health checks load this module, so it imports little.
+"""Validates user-supplied paths for `connect` and `dbaccessor`. Imports are kept small for health checks.
 
-Nearly any text is a valid path. So a stray quote or an unexpanded variable would put the data into another directory,
-where the member would bootstrap an empty cluster.
+Almost any string is a valid path, so a stray quote or an unexpanded variable would select a different directory, where
+the member would bootstrap an empty cluster.
 """
 
 from __future__ import annotations
@@ -23,31 +23,31 @@ def has_member(directory: str | Path) -> bool:
 
 
 def directory(given: str, argument: str = "`directory`") -> Path:
-    """Return the state directory that the text means. Raises Refused.
+    """Convert a user-supplied string to the path of a state directory. Raises Refused.
 
-    Versions up to 0.4.0 took the text literally. If they have left a member there, that directory stays in use.
+    Versions up to 0.4.0 used the string literally. If a member exists at the literal path, that directory is still
+    used.
     """
     if given != spelling.trim(given) and has_member(literal := _expand(given, argument)):
         return literal
-    return _checked(given, argument)
+    return _validate(given, argument)
 
 
 def file(given: str, argument: str) -> Path:
-    """Return the file that the text means. It need not exist. Raises Refused."""
-    return Path(given) if os.path.lexists(given) else _checked(given, argument)
+    """Convert a user-supplied string to the path of a file, which need not exist. Raises Refused."""
+    return Path(given) if os.path.lexists(given) else _validate(given, argument)
 
 
-def _checked(given: str, argument: str) -> Path:
-    if not (text := spelling.trim(given)):
-        raise errors.Refused(f"{argument} is {given!r}: specify a path")
+def _validate(raw: str, argument: str) -> Path:
+    if not (text := spelling.trim(raw)):
+        raise errors.Refused(f"{argument} is {raw!r}: specify a path")
     path = _expand(text, argument)
     for part in (path, *path.parents):
         if os.path.lexists(part):
             break
         if problem := _problem(part.name):
             raise errors.Refused(
-                f"{argument} is {given[:200]!r}, which {problem}: correct the path, or create it first if it is"
-                " intended"
+                f"{argument} is {raw[:200]!r}, which {problem}: correct the path, or create it first if it is intended"
             )
     return path
 
@@ -62,7 +62,7 @@ def _expand(text: str, argument: str) -> Path:
 
 
 def _problem(name: str) -> str | None:
-    """Return why a new file or folder was probably not meant to have this name."""
+    """Return why this name for a new file or directory is probably a mistake, or None."""
     if variable := spelling.unexpanded(name):
         return f"contains the unexpanded variable {variable}"
     if name == "~":

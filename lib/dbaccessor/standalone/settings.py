@@ -1,4 +1,4 @@
-"""The arguments of `dbaccessor.connect` that say where the cluster is, checked."""
+"""Parses and validates the `dbaccessor.connect` arguments that specify where the cluster is."""
 
 from __future__ import annotations
 
@@ -29,18 +29,20 @@ from dbaccessor.support.text import host_port, spelling
 from dbaccessor.support.text import reader as text_reader
 
 Location = str | os.PathLike[str]
-# Addresses, or an address for each id. Text has commas between the entries, and an entry may be ID=ADDRESS.
+# A list of addresses, or a mapping of ids to addresses. A string is comma-separated, and each entry may be ID=ADDRESS.
 Members = str | Iterable[str] | Mapping[str, str] | None
 
 DEFAULT_CLUSTER = "embedded"
-# In the folder `tls` of a client that was given no `members`. It is read again for each search for the leader.
+# A client without `members` reads this file from its `tls` directory, each time it searches for the leader.
 MEMBERS_FILE = "members"
-_MAKE_SECRET = "create one with `python -m dbaccessor.authority found DIR` and copy DIR/authority.json to every member"
-_MAKE_CLIENT = "create a client's files with `python -m dbaccessor.authority client`"
+_SECRET_REMEDY = (
+    "create one with `python -m dbaccessor.authority found DIR` and copy DIR/authority.json to every member"
+)
+_CLIENT_REMEDY = "create a client's files with `python -m dbaccessor.authority client`"
 
 
 class Options(TypedDict, total=False):
-    """docs/reference/database.md describes them."""
+    """The keyword options of `dbaccessor.connect`. See docs/reference/database.md."""
 
     secret: Location | None
     tls: Location | None
@@ -56,10 +58,12 @@ class Options(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class Settings:
-    """`address` is None for a client. A client on a member's machine has only `directory`.
+    """Validated connection settings.
 
-    `members` has pairs of id and address. Where the caller gave no id, the address stands in for it.
-    `cluster` is as the caller has typed it, because an existing cluster may have exactly that name.
+    `address` is None for a client. A client on a member's machine has only `directory`.
+
+    `members` contains (id, address) pairs. If the caller gave no id, the address is used as the id. `cluster` is
+    exactly what the caller passed, because an existing cluster may have that literal name.
     """
 
     directory: Path | None
@@ -82,13 +86,13 @@ class Settings:
 
     @property
     def local_id(self) -> str:
-        """Return the id that the caller gave, or else the one that the directory has stored, or else the address."""
+        """Return this member's id: the one that the caller gave, or else the stored one, or else the address."""
         assert self.directory is not None
         if self.listed_id != self.address:
             return self.listed_id
-        written = conf.written_conf(self.directory)
+        current_conf = conf.written_conf(self.directory)
         identity = StateReader(self.directory).identity()
-        return member_list.stored_id(self.listed_id, dict(self.members), written, identity)
+        return member_list.stored_id(self.listed_id, dict(self.members), current_conf, identity)
 
     @property
     def listen_address(self) -> str:
@@ -102,22 +106,22 @@ class Settings:
 
     @property
     def cluster_name(self) -> str:
-        """The name that a new cluster gets."""
+        """The name to give a new cluster."""
         return spelling.clean(self.cluster or "") or DEFAULT_CLUSTER
 
     def means_cluster(self, name: str) -> bool:
-        """Return whether `cluster` means this name, in which a version up to 0.4.0 may have left quotes or spaces."""
+        """Return whether `cluster` matches this name, in which versions up to 0.4.0 may have left quotes or spaces."""
         return bool(name) and (spelling.clean(name) or DEFAULT_CLUSTER) == self.cluster_name
 
     def count_members(self) -> int:
         """Return how many of `members` have not been removed by a command."""
-        if self.directory is None or (written := conf.written_conf(self.directory)) is None:
+        if self.directory is None or (current_conf := conf.written_conf(self.directory)) is None:
             return len(self.members)
         # `departed` has the real id of a member that `members` lists by a later address.
-        return min(len(dict(self.members).keys() - set(written.departed)), len(written.db_bind_addresses))
+        return min(len(dict(self.members).keys() - set(current_conf.departed)), len(current_conf.db_bind_addresses))
 
     def connector(self) -> OutsideConnector:
-        """Return a new connector to the cluster. Raises Refused, and NotReady if the member is in none yet."""
+        """Return a new connector to the cluster. Raises Refused, or NotReady if the member is not in a cluster yet."""
         if self.directory is None:
             return self._connector_of_remote_client()
         lookup.add_fallback(self.directory, functools.partial(member_client.known_ips, self.directory))
@@ -126,34 +130,34 @@ class Settings:
         return _connector_of_local_client(self.directory)
 
     @property
-    def _wanted_cluster(self) -> str | None:
+    def _expected_cluster(self) -> str | None:
         """The name of the cluster to accept. None accepts any."""
         return spelling.clean(self.cluster or "") or None
 
     def _connector_of_remote_client(self) -> FollowingConnector:
         if self.tls is not None and not self.members:
             addresses = _follow_file(self.tls / MEMBERS_FILE, self.port)
-            return FollowingConnector(addresses, self.port, self._wanted_cluster, self.keyring)
-        return FollowingConnector(lambda: dict(self.members), self.port, self._wanted_cluster, self.keyring)
+            return FollowingConnector(addresses, self.port, self._expected_cluster, self.keyring)
+        return FollowingConnector(lambda: dict(self.members), self.port, self._expected_cluster, self.keyring)
 
     def _connector_of_member(self, directory: Path) -> DirectoryConnector:
-        cluster = self._wanted_cluster
-        if cluster and (written := conf.written_conf(directory)) and not spelling.clean(written.cluster_uuid):
-            cluster = None  # A version up to 0.4.0 has taken an empty variable's quotes or line end as the name.
-        listed = dict(self.members)
+        cluster = self._expected_cluster
+        if cluster and (current_conf := conf.written_conf(directory)) and not spelling.clean(current_conf.cluster_uuid):
+            cluster = None  # Versions up to 0.4.0 took an empty variable's quotes or line ending as the name.
+        addresses = dict(self.members)
         if self.listen:
-            listed[self.listed_id] = from_here(self.listen_address)
-        return DirectoryConnector(directory, lambda: listed, self.port, cluster, self.keyring)
+            addresses[self.listed_id] = from_here(self.listen_address)
+        return DirectoryConnector(directory, lambda: addresses, self.port, cluster, self.keyring)
 
     def with_local_id(self, local_id: str) -> Settings | None:
-        """Return these settings with an id for this member. None if `members` gives it one, or has that id already."""
+        """Return a copy with an id for this member, or None if `members` already gives it one or contains that id."""
         if self.listed_id != self.address or local_id in dict(self.members):
             return None
         return replace(self, members=tuple(sorted((local_id if a == self.address else i, a) for i, a in self.members)))
 
 
 def parse(directory: Location | None, address: str | None, members: Members, **options: Unpack[Options]) -> Settings:
-    """Return the checked arguments. None stands for an option's default.
+    """Validate the arguments and return them as Settings. An option that is None takes its default.
 
     Raises Refused with the remedy, and TypeError for an unknown option.
     """
@@ -167,13 +171,13 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
     value_mib = argument_values.number(
         "max_value_mib", options.get("max_value_mib"), default=0, lowest=conf.MIN_VALUE_MIB, highest=conf.MAX_VALUE_MIB
     )
-    secret_remedy = f"correct the path or, for a new cluster only, {_MAKE_SECRET}"
+    secret_remedy = f"correct the path or, for a new cluster only, {_SECRET_REMEDY}"
     settings = Settings(
         directory=state_dir,
         address=own,
         members=tuple(sorted(addresses.items())),
         secret=argument_values.private_path("secret", options.get("secret"), secret_remedy),
-        tls=argument_values.private_path("tls", options.get("tls"), _MAKE_CLIENT, must_exist=False),
+        tls=argument_values.private_path("tls", options.get("tls"), _CLIENT_REMEDY, must_exist=False),
         port=port,
         cluster=cluster or (DEFAULT_CLUSTER if own else None),
         departed=_departed(options.get("departed"), state_dir),
@@ -193,7 +197,7 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
 
 
 def check_complete(settings: Settings, members: Members) -> None:
-    """Raise Refused if a new member would bootstrap alone because `members` seems to have lost its other entries."""
+    """Raise Refused if a new member would bootstrap alone because `members` appears to be truncated."""
     if len(settings.members) > 1 or not _is_new(settings.directory):
         return
     if isinstance(members, str) or (isinstance(members, list | tuple) and members):
@@ -217,7 +221,7 @@ def unpack(packed: dict[str, Any]) -> Settings:
 
 
 def check_database(given: object) -> None:
-    """Raise Refused unless the argument `database` is text. sqlite3 takes a path there."""
+    """Raise Refused unless the `database` argument is a string. In sqlite3, that argument is a path."""
     if not isinstance(given, str):
         raise errors.Refused(
             f'`database` must be a name such as "main", not {type(given).__name__}: the data\'s path goes in'
@@ -226,10 +230,10 @@ def check_database(given: object) -> None:
 
 
 def _connector_of_local_client(directory: Path) -> OutsideConnector:
-    """Return a connector that takes the addresses and the certificates from the directory of a member."""
+    """Return a connector that reads the addresses and certificates from a member's directory."""
     reader = conf.ConfReader(directory / conf.FILE_NAME)
     reader.read()
-    if (first := reader.conf) is None:
+    if (initial := reader.conf) is None:
         if not reader.problem and (state := member_client.ask(directory)) is not None:
             raise errors.NotReady(f"the member in {directory} is not in a cluster yet: {state.waits_for}")
         raise errors.Refused(reader.problem or _no_member(directory))
@@ -238,26 +242,26 @@ def _connector_of_local_client(directory: Path) -> OutsideConnector:
 
     def addresses() -> Mapping[str, str]:
         reader.read()
-        present = reader.conf or first
+        current = reader.conf or initial
         with contextlib.suppress(OSError, NewerFile):
-            present = member_list.corrected(present, store.members())
-        if present.listen and present.listen_address:
-            return {**present.db_bind_addresses, present.controller_id: from_here(present.listen_address)}
-        return present.db_bind_addresses
+            current = member_list.corrected(current, store.members())
+        if current.listen and current.listen_address:
+            return {**current.db_bind_addresses, current.controller_id: from_here(current.listen_address)}
+        return current.db_bind_addresses
 
-    keyring = None if first.tls == "off" else Keyring(directory / cert_files.DIRECTORY)
-    if first.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) and first.cluster_uuid:
-        return OutsideConnector(addresses, first.dqlite_port, first.cluster_uuid, keyring)
-    return DirectoryConnector(directory, addresses, first.dqlite_port, first.cluster_uuid or None, keyring)
+    keyring = None if initial.tls == "off" else Keyring(directory / cert_files.DIRECTORY)
+    if initial.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) and initial.cluster_uuid:
+        return OutsideConnector(addresses, initial.dqlite_port, initial.cluster_uuid, keyring)
+    return DirectoryConnector(directory, addresses, initial.dqlite_port, initial.cluster_uuid or None, keyring)
 
 
 def _follow_file(path: Path, port: int) -> Callable[[], Mapping[str, str]]:
-    """Return a function that gives the last valid list of members in this file. Raises Refused if it has none now."""
+    """Return a function that returns the file's last valid member list. Raises Refused if it is invalid now."""
 
     def read() -> dict[str, str]:
         try:
-            if found := _addresses(text_reader.read(path), port, None):
-                return found
+            if parsed := _addresses(text_reader.read(path), port, None):
+                return parsed
             problem = "it is empty"
         except PermissionError:
             remedy = "run as the owner of the `tls` directory; a charm sets the owner with write(folder, user=...)"
@@ -266,13 +270,13 @@ def _follow_file(path: Path, port: int) -> Callable[[], Mapping[str, str]]:
             problem = str(error)
         raise errors.Refused(f"pass `members`, or write a comma-separated list of their addresses to {path}: {problem}")
 
-    known = read()
+    last_valid = read()
 
     def addresses() -> Mapping[str, str]:
-        nonlocal known
+        nonlocal last_valid
         with contextlib.suppress(errors.Refused):
-            known = read()
-        return known
+            last_valid = read()
+        return last_valid
 
     return addresses
 
@@ -286,13 +290,13 @@ def _no_member(directory: Path) -> str:
 
 
 def from_here(listen_address: str) -> str:
-    """Return where a program on the member's machine reaches it. Its public address may not work from behind NAT."""
-    place = host_port.parse(listen_address)
-    return str(place._replace(host="127.0.0.1")) if place.is_wildcard else listen_address
+    """Return the address at which a local program can reach the member. Behind NAT, its public one may not work."""
+    endpoint = host_port.parse(listen_address)
+    return str(endpoint._replace(host="127.0.0.1")) if endpoint.is_wildcard else listen_address
 
 
 def _problem(settings: Settings) -> str | None:
-    """Return why the arguments do not fit together, or None."""
+    """Return why the arguments are inconsistent, or None."""
     if settings.directory is not None and os.path.isfile(settings.directory):  # noqa: PTH113  # It never raises.
         return (
             f"`directory` must be a directory, but {settings.directory} is a file: use `dbaccessor import` to load a"
@@ -309,7 +313,7 @@ def _client_problem(settings: Settings) -> str | None:
     if settings.listen is not None:
         return "only a member can listen: also pass directory and address, or omit `listen`"
     if settings.secret is not None:
-        return f"only a member takes the secret: {_MAKE_CLIENT}"
+        return f"only a member takes the secret: {_CLIENT_REMEDY}"
     if (remote := _remote_address(settings)) and not settings.tls:
         return f"{remote} is on another machine, so pass tls, the directory with the client's certificate"
     return None
@@ -324,7 +328,7 @@ def _member_problem(settings: Settings) -> str | None:
     if settings.tls is not None:
         return "a member takes secret, not tls: it creates its own certificate"
     if (remote := _remote_address(settings)) and settings.secret is None:
-        return f"{remote} is not a loopback address, so the members need TLS and a secret: {_MAKE_SECRET}"
+        return f"{remote} is not a loopback address, so the members need TLS and a secret: {_SECRET_REMEDY}"
     return None
 
 
@@ -339,7 +343,7 @@ def _remote_address(settings: Settings) -> str | None:
 def _own_and_all_addresses(
     address: str | None, members: Members, port: int, directory: Path | None
 ) -> tuple[str | None, dict[str, str]]:
-    """Return this member's address as `members` spells it, None for a client, and the address of each member's id."""
+    """Return this member's address as spelled in `members` (None for a client), and all addresses by member id."""
     if address is None:
         return None, _addresses(members, port, directory)
     own = member_names.address("address", argument_values.text_of("address", address))
@@ -355,7 +359,7 @@ def _addresses(members: Members, port: int, directory: Path | None) -> dict[str,
             ((str(i), argument_values.text_of("members", address)) for i, address in members.items()), port
         )
     text = argument_values.joined("members", members)
-    # Versions up to 0.4.0 split only at commas, and took any text as an id. Their clusters keep those ids.
+    # Versions up to 0.4.0 split only at commas, and accepted any string as an id. Their clusters keep those ids.
     entries = (entry.rpartition("=") for entry in text.split(",") if entry.strip())
     literal = [(member.strip(), address) for member, _, address in entries]
     odd_ids = {member for member, _ in literal if "#" in member or not member_names.is_plain_id(member)}
@@ -369,12 +373,12 @@ def _addresses(members: Members, port: int, directory: Path | None) -> dict[str,
         raise
 
 
-def _departed(given: object, directory: Path | None) -> tuple[str, ...]:
-    text = argument_values.joined("departed", given)
+def _departed(value: object, directory: Path | None) -> tuple[str, ...]:
+    text = argument_values.joined("departed", value)
     literal = [entry.strip() for entry in text.split(",") if entry.strip()]
     cleaned = spelling.words(text) if literal else []
     odd_ids = set(literal) - set(cleaned)
-    if odd_ids and odd_ids & _stored_ids(directory):  # As in `_addresses`, a cluster of 0.4.0 keeps its ids.
+    if odd_ids and odd_ids & _stored_ids(directory):  # As in `_addresses`, a 0.4.0 cluster keeps its ids.
         return tuple(literal)
     return tuple(cleaned)
 
@@ -382,8 +386,8 @@ def _departed(given: object, directory: Path | None) -> tuple[str, ...]:
 def _stored_ids(directory: Path | None) -> set[str]:
     if directory is None:
         return set()
-    if (written := conf.written_conf(directory)) is not None:
-        return {*written.db_bind_addresses, *written.departed}
+    if (current_conf := conf.written_conf(directory)) is not None:
+        return {*current_conf.db_bind_addresses, *current_conf.departed}
     with contextlib.suppress(OSError, NewerFile):
         if (identity := StateReader(directory).identity()) is not None:
             return {identity.controller_id}
@@ -394,8 +398,8 @@ def _is_new(directory: Path | None) -> bool:
     return directory is not None and not paths.has_member(directory)
 
 
-def _failure_domain(given: object, directory: Path | None) -> str:
-    text = spelling.clean(argument_values.text_of("failure_domain", given))
+def _failure_domain(value: object, directory: Path | None) -> str:
+    text = spelling.clean(argument_values.text_of("failure_domain", value))
     if (variable := spelling.unexpanded(text)) and _is_new(directory):
         raise errors.Refused(f"`failure_domain` contains the unexpanded variable {variable}: use its value instead")
     return text

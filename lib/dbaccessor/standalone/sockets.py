@@ -1,4 +1,4 @@
-"""The lock of a member's process, and the socket on which its clients reach it. Needs only the standard library."""
+"""The member process's lock files, and the socket that its clients connect to. Uses only the standard library."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from typing import Final
 from dbaccessor.state import unix_sockets
 
 LOCK: Final = "member.lock"
-# `dbaccessor serve` holds this one too. It does so while it still waits for LOCK, so that no program starts a member.
+# `dbaccessor serve` also holds this lock, even while it is waiting for LOCK, so that no program starts a member.
 SERVE_LOCK: Final = "serve.lock"
 _SOCKET: Final = "users.socket"
 _CONNECT_SECONDS: Final = 5.0
 
 
 def listen(state_dir: Path, lock: contextlib.ExitStack) -> socket.socket | None:
-    """Return a socket that listens until `lock` releases LOCK. None on a full disk, which must not stop a member."""
+    """Return a socket that listens until `lock` is closed, or None on a full disk, which must not stop a member."""
     try:
         return lock.enter_context(unix_sockets.listening(state_dir, _SOCKET))
     except OSError:
@@ -25,7 +25,7 @@ def listen(state_dir: Path, lock: contextlib.ExitStack) -> socket.socket | None:
 
 
 def connect(state_dir: Path, stream: socket.socket) -> bool:
-    """Connect `stream` to the member. Return False if no member listens, or if this user may not reach it."""
+    """Connect `stream` to the member. Return False if no member is listening, or if this user lacks permission."""
     try:
         unix_sockets.connect(stream, state_dir, _SOCKET, _CONNECT_SECONDS)
     except OSError:

@@ -1,1 +1,1 @@
-"""Runs in the member's process: bootstraps or joins, serves its programs, and changes the member list."""
+"""The code that runs in the member process: it bootstraps or joins, serves clients, and changes the member list."""

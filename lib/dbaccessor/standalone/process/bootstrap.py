@@ -1,10 +1,10 @@
-"""Decides whether a member bootstraps the cluster, when no operator says so.
+"""Decides whether a member should bootstrap the cluster, without instructions from an operator.
 
-An empty disk proves nothing, because a member that has lost its disk looks like a new one. So only the member with the
-lowest id ever bootstraps, and only after every other member has answered that it belongs to no cluster either.
+An empty disk proves nothing, because a member that has lost its disk looks like a new one. Only the member with the
+lowest id ever bootstraps, and only after every other member has confirmed that it is not in a cluster either.
 
-A member that lists only itself has no member to ask, but commands may have added some, or its list may have been
-forgotten. So it listens for the calls of other members.
+A member that lists only itself has no one to ask, but commands may have added members, or its list may have been
+omitted by mistake. It therefore listens for connections from other members first.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from dbaccessor.support import natural_order
 from dbaccessor.support.text import host_port
 
 _PAUSE_SECONDS = 0.1
-# A running member calls each listed address once in a round.
+# A running member connects to each listed address once per round.
 _LISTEN_ROUNDS = 2
-_CALLED = (
+_EXISTING_CLUSTER_MESSAGE = (
     "member {} of an existing cluster is connecting to this address, so this member will not bootstrap a second"
     " cluster. To join, start it with that cluster's `members` and `cluster`. For a new cluster, use another port or"
     " stop the existing cluster, then start this member again"
@@ -37,7 +37,7 @@ _CALLED = (
 
 
 async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[str], None]) -> bool:
-    """Return whether this member bootstraps the cluster. Waits until that is certain, and tells `on_wait` why."""
+    """Return whether this member bootstraps the cluster. Blocks until that is certain, reporting why to `on_wait`."""
     members = dict(settings.members)
     store = Store(state_dir)
     has_data = store.identity() is not None or (store.data_dir.is_dir() and any(store.data_dir.iterdir()))
@@ -48,7 +48,7 @@ async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[
     dialer.keyring = settings.keyring
     while True:
         answers = await asyncio.gather(*(_ask(dialer, member, address) for member, address in members.items()))
-        if any(isinstance(answer, Answer) and _knows_a_cluster(answer) for answer in answers):
+        if any(isinstance(answer, Answer) and _shows_existing_cluster(answer) for answer in answers):
             return False
         if not (problems := [answer for answer in answers if isinstance(answer, str)]):
             return True
@@ -60,31 +60,32 @@ async def may_bootstrap(settings: Settings, state_dir: Path, on_wait: Callable[[
 
 
 def _rank(member: str) -> list[str | int]:
-    """Return the sort key of an id. Only some machines' lists may have a final dot in a name."""
+    """Return the sort key of an id, ignoring a host name's trailing dot, which only some machines' lists may have."""
     return natural_order.key(member.replace(".:", ":").removesuffix("."))
 
 
-def _knows_a_cluster(answer: Answer) -> bool:
-    """Return whether the answer shows that a cluster exists.
+def _shows_existing_cluster(answer: Answer) -> bool:
+    """Return whether the response shows that a cluster exists.
 
-    A member without data may have heard of members that commands have added, and that this one does not list.
+    Even a member without data may know of members that were added by commands and that this one does not list.
     """
     return bool(answer.cluster_uuid or answer.holds_data or (answer.changes and answer.changes.members))
 
 
 async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Changes | None:
-    """Return the changes of a cluster that calls, and counts this member. None if this member may bootstrap.
+    """Listen for an existing cluster that includes this member, and return its membership changes.
 
-    After the call of any other cluster that has not removed this member, the wait no longer ends by itself.
+    Return None if this member may bootstrap. If any other cluster connects, and it has not removed this member, the
+    wait no longer times out.
     """
     if len(settings.members) > 1:
         return None
     loop = asyncio.get_running_loop()
-    heard = asyncio.Queue[Hello]()
+    hellos = asyncio.Queue[Hello]()
 
     def on_hello(hello: Hello) -> None:
         if hello.controller_id and hello.dqlite_id:  # Neither a client nor a member without data has both.
-            loop.call_soon_threadsafe(heard.put_nowait, hello)
+            loop.call_soon_threadsafe(hellos.put_nowait, hello)
 
     proxy = Proxy(_refuse, on_hello)
     times = timing.for_latency(settings.network_latency_ms)
@@ -96,22 +97,22 @@ async def hear_cluster(settings: Settings, on_wait: Callable[[str], None]) -> Ch
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_LISTEN_ROUNDS * (times.watch_seconds + times.ask_seconds)) as limit:
                 while True:
-                    hello = await heard.get()
-                    own = _own_changes(hello, settings)
-                    if own and all(change.removed for change in own):
+                    hello = await hellos.get()
+                    own_changes = _own_changes(hello, settings)
+                    if own_changes and all(change.removed for change in own_changes):
                         continue
-                    if own and settings.means_cluster(hello.cluster_uuid):
+                    if own_changes and settings.means_cluster(hello.cluster_uuid):
                         return hello.changes
                     if limit.when() is not None:
                         limit.reschedule(None)
-                        on_wait(_CALLED.format(hello.controller_id))
+                        on_wait(_EXISTING_CLUSTER_MESSAGE.format(hello.controller_id))
         return None
     finally:
         await proxy.stop()
 
 
 def _own_changes(hello: Hello, settings: Settings) -> list[Change]:
-    """Return what commands in the caller's cluster have done to a member with this one's id or address."""
+    """Return the changes in the caller's cluster that affect a member with this one's id or address."""
     book = AddressBook(settings.port)
     members = hello.changes.members.items() if hello.changes is not None else ()
     return [c for i, c in members if i == settings.local_id or book.is_same(c.address, settings.address or "")]
@@ -133,7 +134,7 @@ async def _refuse(_: MembershipRequest) -> Outcome:
 
 
 async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:
-    """Return the member's answer, or why there is none."""
+    """Return the member's response, or the reason why there is none."""
     try:
         with contextlib.closing(Conversation(dialer, address)) as conversation:
             answer = await conversation.ask()
@@ -141,7 +142,7 @@ async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:
         return f"{error} ({remedies.STANDALONE.trust})"
     except DialError as error:
         return str(error)
-    # A member that is listed without an id may have brought one along from an earlier address.
+    # A member that is listed without an id may have kept one from an earlier address.
     if answer.controller_id == member or (member == address and dialer.book.is_same(answer.address, address)):
         return answer
     conversation.look_elsewhere()

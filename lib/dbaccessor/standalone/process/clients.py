@@ -1,7 +1,7 @@
-"""The member's side of its clients' connections: it tells them its state and its log, and decides when to stop.
+"""Manages the member's client connections: sends them its state and log records, and decides when to stop.
 
-A member that a program has started runs with that program's arguments and code. It stops when no client is left, or
-when all that are left ask for others. They then start their own.
+A member that a program started runs with that program's arguments and code. It stops when no clients are left, or when
+all remaining clients want different arguments or code. Those clients then start their own member.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from dbaccessor.state.socket_server import Caller
 
 # How long a member waits for the worker that replaces its last client.
 LINGER_SECONDS: Final = 10.0
-_MAX_KEPT_LOGS: Final = 100
+_MAX_PENDING_LOGS: Final = 100
 _CREDENTIALS: Final = struct.Struct("iII")
 
 
@@ -42,16 +42,16 @@ class Clients:
     ) -> None:
         self.must_stop = asyncio.Event()
         self.changed = asyncio.Event()
-        """Set when a client has come or gone."""
+        """Set when a client connects or disconnects."""
         self._first_hello = first_hello
         self._state = state
         self._transfer_leadership = transfer_leadership
         self._loop = asyncio.get_running_loop()
         self._hellos: dict[Caller, Hello] = {}  # The oldest client is first.
-        self._told: dict[Caller, State] = {}
+        self._sent_states: dict[Caller, State] = {}
         self._connected: set[Caller] = set()
         self._functions: set[str] = set()
-        self._kept_logs: collections.deque[Log] = collections.deque(maxlen=_MAX_KEPT_LOGS)
+        self._pending_logs: collections.deque[Log] = collections.deque(maxlen=_MAX_PENDING_LOGS)
         self._stop_at = math.inf
 
     @property
@@ -60,8 +60,8 @@ class Clients:
 
     @property
     def is_settled(self) -> bool:
-        """Return whether the member is needed, and no client waits for it to become ready."""
-        return not self.is_unused and all(self._told.get(caller, State()).is_ready for caller in self._hellos)
+        """Return whether the member is in use, and no client is waiting for it to become ready."""
+        return not self.is_unused and all(self._sent_states.get(caller, State()).is_ready for caller in self._hellos)
 
     async def load(self, frameworks: tuple[str, ...]) -> None:
         for framework in frameworks:
@@ -70,7 +70,7 @@ class Clients:
                 self._functions.add(framework)
 
     async def serve(self, caller: Caller, hello: Hello | None = None) -> None:
-        """Follow one connection. If the member stops, leave the connection open, so that its end shows the exit."""
+        """Handle one connection. If the member is stopping, leave it open, so that EOF tells the client of the exit."""
         self._connected.add(caller)
         afterwards: Afterwards = "linger"
         with contextlib.suppress(OSError, ValueError):
@@ -85,10 +85,10 @@ class Clients:
                     case Replace() if self._first_hello is not None:
                         self.must_stop.set()
                     case Ask():
-                        caller.send_line(self._present_state())
+                        caller.send_line(self._current_state())
         self._hellos.pop(caller, None)
-        self._told.pop(caller, None)
-        self._review()
+        self._sent_states.pop(caller, None)
+        self._update_stop_time()
         if self.is_unused and afterwards == "stop":
             self.must_stop.set()
         elif self.is_unused and afterwards == "yield":
@@ -98,46 +98,46 @@ class Clients:
             caller.close()
 
     def make_room(self, _: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Stop at once if unused, because the caller is a member of another directory that needs this one's port."""
-        found = writer.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        if self.is_unused and _CREDENTIALS.unpack(found)[1] in (0, os.geteuid()):
+        """Stop immediately if unused, because the caller is a member in another directory that needs this port."""
+        peer = writer.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        if self.is_unused and _CREDENTIALS.unpack(peer)[1] in (0, os.geteuid()):
             self.must_stop.set()
         writer.close()
 
     def tick(self) -> None:
-        """Tell each client what has changed, and stop if the last client has been gone for long enough."""
+        """Send each client any state change, and stop if the last client has been gone for long enough."""
         if self._loop.time() >= self._stop_at:
             self.must_stop.set()
         if self._hellos and not self.must_stop.is_set():
-            state = self._present_state()
+            state = self._current_state()
             for caller in self._hellos:
-                if self._told.get(caller) != state and caller.send_line(state):
-                    self._told[caller] = state
+                if self._sent_states.get(caller) != state and caller.send_line(state):
+                    self._sent_states[caller] = state
 
     def log(self, entry: Log) -> None:
-        """Send the entry to one client, so that a server's log has it once. Without a client, keep it for the next."""
+        """Send the entry to one client, so that a server logs it once. Without a client, keep warnings for later."""
         callers = self._hellos or (self._connected if self.must_stop.is_set() else ())
         if not any(caller.send_line(entry) for caller in callers) and entry.level >= logging.WARNING:
-            self._kept_logs.append(entry)
+            self._pending_logs.append(entry)
 
     def end(self, ending: Ending) -> None:
-        """Announce the exit. A failure is news only to the clients whose arguments the member had."""
+        """Announce the exit. A failure is only reported to clients whose arguments match the member's."""
         for caller in self._connected:
             hello = self._hellos.get(caller)
-            is_meant = hello is not None and self._first_hello is not None and hello.asks_the_same(self._first_hello)
-            caller.send_line(ending if is_meant else Ending())
+            is_affected = hello is not None and self._first_hello is not None and hello.asks_the_same(self._first_hello)
+            caller.send_line(ending if is_affected else Ending())
 
     async def _admit(self, caller: Caller, hello: Hello) -> None:
         self._hellos[caller] = hello
-        self._review()
+        self._update_stop_time()
         if hello.wants_debug:
             logging.getLogger("dbaccessor").setLevel(logging.DEBUG)
-        while self._kept_logs:
-            caller.send_line(self._kept_logs.popleft())
+        while self._pending_logs:
+            caller.send_line(self._pending_logs.popleft())
         await self.load(hello.functions)
         self.tick()
 
-    def _review(self) -> None:
+    def _update_stop_time(self) -> None:
         self.changed.set()
         if self._first_hello is None:
             return
@@ -148,12 +148,12 @@ class Clients:
         if not any(map(self._first_hello.asks_the_same, self._hellos.values())):
             self.must_stop.set()
 
-    def _present_state(self) -> State:
+    def _current_state(self) -> State:
         return msgspec.structs.replace(self._state(), functions=tuple(sorted(self._functions)))
 
 
 class LogSender(logging.Handler):
-    """Passes the records of all threads to `clients`."""
+    """Forwards log records from all threads to `clients`."""
 
     def __init__(self, clients: Clients) -> None:
         super().__init__()

@@ -1,7 +1,7 @@
-"""Answers the questions of this machine's programs (`dbaccessor.state.hint_socket`), over the member's connections.
+"""Answers queries from local programs (`dbaccessor.state.hint_socket`), using the member's connections.
 
-No answer comes from a cache. Each rests on a request that was sent after the question had arrived, so it is as fresh as
-the program's own request would be. The questions that wait together share one such request.
+Responses are never cached. Each is based on a request sent after the query arrived, so it is as fresh as the program's
+own request would be. Concurrent queries share one request.
 """
 
 from __future__ import annotations
@@ -31,24 +31,24 @@ log = logging.getLogger(__name__)
 
 
 async def run(worker: Worker, state_dir: Path) -> None:
-    """Answer until cancelled."""
+    """Answer queries until cancelled."""
     with contextlib.closing(Service(worker)) as service:
         try:
             async with socket_server.serving(state_dir, hint_socket.FILE_NAME, service.serve):
                 await asyncio.Event().wait()
-        except OSError as error:  # A full disk must not keep the member from starting.
+        except OSError as error:  # A full disk must not prevent the member from starting.
             log.warning("each program using %s will have to find the leader itself: %s", state_dir, error)
 
 
 class Service:
-    """Finds the answers. Use it on the worker's loop."""
+    """Computes the responses. Use it only on the worker's event loop."""
 
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
         self._dialer = worker.parts.dialer
         self._node = worker.parts.node
         self._departure = worker.parts.departure
-        self._conversation: Conversation | None = None  # With the leader that was asked last.
+        self._conversation: Conversation | None = None  # With the most recently queried leader.
         self._leader = SharedQuery(self._find_leader)
         self._build = SharedQuery(self._read_build)
         self._completions: WeakValueDictionary[str, SharedQuery[None]] = WeakValueDictionary()
@@ -61,7 +61,7 @@ class Service:
         caller.reply(hint)
 
     async def answer(self, question: Question) -> Hint | None:
-        """Return None unless the answer is yes. Raises DbAccessorError and OSError, which also mean no."""
+        """Return a hint if the answer is yes, or else None. Raises DbAccessorError and OSError, which also mean no."""
         identity = self._worker.identity
         if identity is None or self._worker.state != "serving" or self._departure.stopping:
             return None
@@ -76,24 +76,24 @@ class Service:
         self._hang_up()
 
     async def _find_hint(self, question: Question, identity: Identity) -> Hint | None:
-        yes = Hint(identity.cluster_uuid, identity.epoch)
+        confirmation = Hint(identity.cluster_uuid, identity.epoch)
         match question:
             case WhoLeads():
                 return await self._leader.answer()
             case HasDatabase(name, is_complete=True) if name != CONTROLLER:
                 completion = self._completions.setdefault(name, SharedQuery(functools.partial(self._complete, name)))
                 await completion.answer()
-                return yes
+                return confirmation
             case HasDatabase(name):
                 await self._worker.databases.require(name, asyncio.get_running_loop().time() + CONFIRM_SECONDS)
-                return yes
+                return confirmation
             case LeaderHasBuild(row):
-                return yes if await self._build.answer() == row else None
+                return confirmation if await self._build.answer() == row else None
             case _:
                 assert_never(question)
 
     async def _find_leader(self) -> Hint | None:
-        """Ask the member that this one follows whether it still leads. It may have been killed or frozen just now."""
+        """Confirm that this member's leader is still leading. It may just have been killed or frozen."""
         identity = self._worker.identity
         leader = self._worker.view.leader
         if identity is None or not leader:
@@ -117,7 +117,7 @@ class Service:
             self._conversation.close()
 
     def _addresses(self, leader: str) -> dict[str, str]:
-        """Return where a program on this machine reaches the members that run."""
+        """Return the addresses at which a local program can reach the running members."""
         running = {controller_of(leader), *(answer.controller_id for answer in self._worker.view.running.values())}
         addresses = {member: address for member, address in self._dialer.book.addresses.items() if member in running}
         conf = self._worker.conf

@@ -8,7 +8,7 @@ from dbaccessor import status
 
 
 class MemberFormatter(logging.Formatter):
-    """Names a member by its id in warnings. Below that level, raft's names stay, because they tell nodes apart."""
+    """Replaces raft names with member ids from WARNING up. Lower levels keep them, because they distinguish nodes."""
 
     def formatMessage(self, record: logging.LogRecord) -> str:
         text = super().formatMessage(record)

@@ -1,4 +1,4 @@
-"""The member's process: it runs the node of one state directory until its clients or SIGTERM tell it to stop."""
+"""The member process, which runs one state directory's node until its clients or SIGTERM tell it to stop."""
 
 from __future__ import annotations
 
@@ -42,15 +42,16 @@ from dbaccessor.support.text import host_port
 log = logging.getLogger(__name__)
 
 _TICK_SECONDS = 0.1
-# Once a member is ready, its clients need its state only for the text of an error.
+# Once a member is ready, its clients only need its state for error messages.
 _SETTLED_SECONDS = 2.0
 _WAITING_SECONDS = 1.0
 _IDLE_SECONDS = 4.0
 # A killed process may release its lock a moment before its port.
 _PORT_SECONDS = 2.0
 _PORT_REMEDY = "specify an address of this machine and a `port` that no other cluster or program is using"
-# A secret suggests several machines. But a variable that a shell has dropped looks like one that was never set.
-_ALONE = (
+# A secret suggests a multi-machine cluster, but a variable that the shell dropped is indistinguishable from one that
+# was never set.
+_BOOTSTRAP_ALONE_WARNING = (
     "this member is bootstrapping a new cluster alone because `members` lists no other member. If it should join an"
     " existing cluster, stop it, move %s away, and start it with all members in `members`"
 )
@@ -61,12 +62,12 @@ _STOP_SECONDS = 40.0
 def run_for_clients(
     state_dir: Path, lock: contextlib.ExitStack, clients_socket: socket.socket | None, first_client: socket.socket
 ) -> NoReturn:
-    """Run the member that the first client asks for, and then end this process."""
+    """Run a member with the first client's settings, and then exit the process."""
 
     async def run() -> NoReturn:
         caller = Caller(*await asyncio.open_unix_connection(sock=first_client))
         hello = None
-        with contextlib.suppress(TimeoutError):  # A frozen program must not keep the directory from the others.
+        with contextlib.suppress(TimeoutError):  # A frozen program must not keep others out of the directory.
             hello = messages.decode(await caller.read_first_line())
         if not isinstance(hello, Hello):
             os._exit(1)
@@ -92,13 +93,13 @@ class Member:
         self._settings = settings
         self._state_dir = state_dir
         self._is_for_clients = first_hello is not None
-        self._wait = "the member is starting"
-        self._listens = False
+        self._wait_reason = "the member is starting"
+        self._is_listening = False
         self.has_served = False
         self._accessor: DbAccessor | None = None
         self._worker: Worker | None = None
         self._lock_file = (state_dir / sockets.LOCK).stat()
-        # The abstract socket on which an unused member is asked to give its port up.
+        # The abstract socket on which an unused member is asked to release its port.
         self._port_socket = f"\0dbaccessor/{os.geteuid()}/{settings.listen_address}"[:100]
 
     def state(self) -> State:
@@ -108,13 +109,13 @@ class Member:
 
     def _readiness(self) -> State:
         if self.clients.must_stop.is_set():
-            return State(self._listens, waits_for="the member is stopping")
+            return State(self._is_listening, waits_for="the member is stopping")
         try:
             status = self._accessor.describe() if self._accessor else None
         except errors.NotReady:
             status = None
         if status is None:
-            return State(self._listens, waits_for=self._wait or "the member is starting")
+            return State(self._is_listening, waits_for=self._wait_reason or "the member is starting")
         state = State.of(status)
         return State(listens=True, waits_for=self.also_waits_for) if state.is_ready and self.also_waits_for else state
 
@@ -132,7 +133,7 @@ class Member:
         functions: tuple[str, ...],
         companion: Callable[[], Coroutine[None, None, None]],
     ) -> NoReturn:
-        """Run the node and `companion`. Then end this process: with 0 after a handover, with 1 after a failure."""
+        """Run the node and `companion`, then exit the process: with 0 after a handover, or 1 after a failure."""
         loop = asyncio.get_running_loop()
         ending = Ending()
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -141,8 +142,8 @@ class Member:
         logging.getLogger().addHandler(LogSender(self.clients))
         try:
             async with asyncio.TaskGroup() as group:
-                # The first client is known before another one is, and before the node can fail.
-                others = [group.create_task(companion()), group.create_task(self._answer(clients_socket))]
+                # Register the first client before any other, and before the node can fail.
+                others = [group.create_task(companion()), group.create_task(self._serve_clients(clients_socket))]
                 others.append(group.create_task(self._warn_of_waits()))
                 node = group.create_task(self._run_node(functions))
                 await self.clients.must_stop.wait()
@@ -154,16 +155,16 @@ class Member:
                     task.cancel()
         except Exception as error:  # noqa: BLE001
             ending = self._report(errors.unwrap_group(error))
-        await asyncio.sleep(0)  # Let the last lines of the log pass.
+        await asyncio.sleep(0)  # Let the last log records be sent.
         self.clients.end(ending)
-        if not ending.error:  # After a failure, the node may still run. The lock then ends with the process.
+        if not ending.error:  # After a failure the node may still be running, so hold the lock until exit.
             lock.close()
         logging.shutdown()
         os._exit(bool(ending.error))  # An ordinary exit would wait for a thread that is stuck in libdqlite.
 
     def _report(self, error: BaseException) -> Ending:
-        is_foreseen = isinstance(error, errors.DbAccessorError | BadConf | authority.NotDone | OSError)
-        if self.has_served or not is_foreseen:
+        is_expected = isinstance(error, errors.DbAccessorError | BadConf | authority.NotDone | OSError)
+        if self.has_served or not is_expected:
             log.critical("the member in %s has failed", self._state_dir, exc_info=error)
             ending = Ending("NotReady" if self.has_served else "Refused", f"the member has failed: {error!r}")
         elif isinstance(error, errors.DbAccessorError):
@@ -174,7 +175,7 @@ class Member:
             log.error("%s", ending.text)
         return ending
 
-    async def _answer(self, clients_socket: socket.socket | None) -> None:
+    async def _serve_clients(self, clients_socket: socket.socket | None) -> None:
         servers = []
         if clients_socket is not None:
             servers.append(await socket_server.start(clients_socket, self.clients.serve))
@@ -196,7 +197,7 @@ class Member:
             await ticks.next_tick(_WAITING_SECONDS if reason else _IDLE_SECONDS)
 
     def _exit_if_moved(self) -> None:
-        """Exit if the last program has gone, and the directory was deleted or moved.
+        """Exit if the last program has disconnected and the directory has been deleted or moved.
 
         An orderly stop would write files, perhaps into a new directory of the same name.
         """
@@ -210,22 +211,22 @@ class Member:
         native.load()
         kernel_aio.require()
         os.chdir("/")  # The program's directory may be a mount, or a release that is about to be deleted.
-        # Any program may define a `regexp` for which SQLAlchemy's stands in (`dbaccessor.dbapi.regexp`).
+        # Any program may define a `regexp` function that is replaced by SQLAlchemy's (`dbaccessor.dbapi.regexp`).
         await self.clients.load((*functions, "sqlalchemy"))
         await self._check_port()
         self._sign()
-        self._listens = True
-        found = await bootstrap.may_bootstrap(self._settings, self._state_dir, self._record_wait)
-        # A program without a secret has only this machine, and its first `connect` must be quick.
+        self._is_listening = True
+        may_bootstrap = await bootstrap.may_bootstrap(self._settings, self._state_dir, self._record_wait)
+        # A program without a secret is limited to this machine, and its first `connect` must be fast.
         is_local_program = self._is_for_clients and self._settings.secret is None
-        heard = None
-        if found and not is_local_program:
-            heard = await bootstrap.hear_cluster(self._settings, self._record_wait)
-        bootstraps = found and heard is None
-        member_conf.write(self._settings, self._state_dir, found=bootstraps, news=heard)
+        existing_changes = None
+        if may_bootstrap and not is_local_program:
+            existing_changes = await bootstrap.hear_cluster(self._settings, self._record_wait)
+        bootstraps = may_bootstrap and existing_changes is None
+        member_conf.write(self._settings, self._state_dir, found=bootstraps, news=existing_changes)
         if bootstraps and len(self._settings.members) == 1 and self._settings.secret is not None:
-            log.warning(_ALONE, self._state_dir)
-        self._wait = ""
+            log.warning(_BOOTSTRAP_ALONE_WARNING, self._state_dir)
+        self._wait_reason = ""
         process.prepare()
         watchdog.enable()
         while True:
@@ -237,9 +238,10 @@ class Member:
                 member_conf.write(self._settings, self._state_dir, found=False)
 
     async def _run_until_renamed(self) -> Settings:
-        """Run the node. Return only if it has no data, and the leader has another id for its address.
+        """Run the node. Return only if it has no data and the leader knows its address under a different id.
 
-        That is a member that has moved, and then lost its disk. It joins with a new Dqlite id, so with no vote.
+        This happens to a member that moved and then lost its disk. It joins with a new Dqlite id, and therefore without
+        a vote.
         """
         started = asyncio.Queue[Worker]()
         accessor = AccessorWithReplica(self._state_dir, self._settings.local_reads, started.put_nowait)
@@ -254,15 +256,19 @@ class Member:
             while not self.has_served:
                 await asyncio.sleep(_TICK_SECONDS)
                 self._adopt_cluster_name(worker)
-                real = worker.id_in_cluster
-                if real and (renamed := self._settings.with_local_id(real)) and Store(self._state_dir).is_blank():
+                actual_id = worker.id_in_cluster
+                if (
+                    actual_id
+                    and (renamed := self._settings.with_local_id(actual_id))
+                    and Store(self._state_dir).is_blank()
+                ):
                     for task in tasks:
                         task.cancel()
                     return renamed
         raise AssertionError("the node runs until it is cancelled")
 
     def _adopt_cluster_name(self, worker: Worker) -> None:
-        """Let a member without data join a cluster in whose name an earlier version has left quotes or spaces."""
+        """Let a member without data join a cluster whose name contains quotes or spaces left by an earlier version."""
         if worker.conf is None:
             return
         answers = worker.view.last_answers.values()
@@ -294,14 +300,16 @@ class Member:
                 await listener.try_out(self._settings.listen_address, local_only=self._settings.secret is None)
                 break
             except listener.CannotListen as error:
-                self._wait = f"the member in {self._state_dir} cannot listen on {address} port {port}: {error.cause}"
+                self._wait_reason = (
+                    f"the member in {self._state_dir} cannot listen on {address} port {port}: {error.cause}"
+                )
                 if loop.time() >= deadline:
-                    raise errors.Refused(f"{self._wait}; {_PORT_REMEDY}") from error
+                    raise errors.Refused(f"{self._wait_reason}; {_PORT_REMEDY}") from error
             with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as stream:
                 stream.setblocking(False)
                 stream.connect(self._port_socket)
             await asyncio.sleep(_TICK_SECONDS)
-        self._wait = ""
+        self._wait_reason = ""
 
     async def _transfer_leadership(self) -> None:
         if self._accessor is not None:
@@ -315,6 +323,6 @@ class Member:
             authority.sign(self._settings.secret, self._settings.local_id, self._state_dir)
 
     def _record_wait(self, reason: str) -> None:
-        if reason != self._wait:
+        if reason != self._wait_reason:
             log.info("%s", reason)
-        self._wait = reason
+        self._wait_reason = reason

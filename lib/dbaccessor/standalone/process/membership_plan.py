@@ -1,6 +1,6 @@
-"""Decides what a command changes in the list of members, or why it must not. Pure.
+"""Decides how a command changes the member list, or why it must be refused. Pure.
 
-The list only says who may be a member. The leader then adds and removes nodes, one at a time, with its own checks
+The list only specifies who may be a member. The leader then adds and removes nodes one at a time, with its own checks
 (`dbaccessor.member.leader.membership`).
 """
 
@@ -20,7 +20,7 @@ from dbaccessor.support import natural_order
 from dbaccessor.support.text import host_port
 
 _ID: Final = re.compile(r"[\w.:\[\]-]{1,260}", re.ASCII)
-# Every answer between members carries all changes, and must fit into a frame.
+# Every response between members carries all the changes, and must fit in one frame.
 MAX_IDS: Final = 256
 
 
@@ -30,11 +30,12 @@ class NotYet(errors.Refused):
 
 @dataclass(frozen=True)
 class Facts:
-    """The cluster at one moment. All members are named by their ids.
+    """A snapshot of the cluster's state. Members are identified by their ids.
 
-    - `nodes` are the members in raft's list. `answering` are those whose nodes run, and `healthy` also store new
-      entries.
-    - `earlier` are those that do not follow commands. `remembered` are all that this member knows to have had a node.
+    - `nodes` are the members in raft's configuration. `answering` are those whose nodes are running, and `healthy`
+      those that also store new entries.
+    - `earlier` are those that do not support membership commands. `remembered` are all that this member knows to have
+      had a node.
     - `departed` is this member's argument of that name. `aliases` are as in `dbaccessor.state.identity.Members`.
     """
 
@@ -52,8 +53,8 @@ class Facts:
 
     def listed_at(self, address: str) -> str | None:
         port = self.conf.dqlite_port
-        place = host_port.comparable(address, port)
-        return next((i for i, a in self.conf.db_bind_addresses.items() if host_port.comparable(a, port) == place), None)
+        key = host_port.comparable(address, port)
+        return next((i for i, a in self.conf.db_bind_addresses.items() if host_port.comparable(a, port) == key), None)
 
     def is_only_invited(self, member: str) -> bool:
         return member in self.changes.members and member not in self.nodes | self.remembered
@@ -61,9 +62,10 @@ class Facts:
 
 @dataclass(frozen=True)
 class Plan:
-    """What a command changes in the list of members.
+    """The changes that a command makes to the member list.
 
-    `goes` and `comes` are ids, "" for none. `changes` is empty if the list is right already.
+    `goes` is the id of the member to remove and `comes` that of the member to add, or "" for none. `changes` is empty
+    if the list is already correct.
     """
 
     goes: str
@@ -72,36 +74,40 @@ class Plan:
 
 
 def plan(request: Request, facts: Facts) -> Plan:
-    """Return what a command changes in the list of members.
+    """Return the changes that a command makes to the member list.
 
     `request.address` must be a valid address, or "". Raises Refused with the remedy.
     """
-    goes = "" if request.command == "add-member" else _find(request.member, facts)
-    if earlier := natural_order.sort(facts.earlier - {goes}):
+    old_id = "" if request.command == "add-member" else _find_member(request.member, facts)
+    if outdated := natural_order.sort(facts.earlier - {old_id}):
         raise errors.Refused(
-            f"member {', '.join(earlier)} would not learn of the change: upgrade it to version 0.4.0 or later and run"
+            f"member {', '.join(outdated)} would not learn of the change: upgrade it to version 0.4.0 or later and run"
             " it with connect or serve; or change `members` and `departed`, and restart the members one at a time"
         )
     if request.command == "add-member":
-        comes = request.new_id or _id_at(request.address, facts)
-        return Plan("", comes, _add(comes, request.address, facts))
+        new_id = request.new_id or _id_at(request.address, facts)
+        return Plan("", new_id, _add(new_id, request.address, facts))
     if request.command == "remove-member":
-        return Plan(goes, "", _remove(goes, facts))
-    return _replace(goes, request, facts)
+        return Plan(old_id, "", _remove(old_id, facts))
+    return _replace(old_id, request, facts)
 
 
 def whole_list(planned: Plan, facts: Facts) -> dict[str, Change]:
-    """Return all changes after the plan. They also name the members that stay.
+    """Return the complete set of changes after the plan, including entries for the members that remain.
 
-    Otherwise a member whose `members` lacks some of them could be left with a list of only itself, and go on alone.
+    Otherwise a member whose `members` omits some of them could end up listing only itself, and continue alone.
     """
     recorded = facts.changes.members
-    listed = facts.conf.db_bind_addresses
-    news = [i for i in facts.nodes & listed.keys() if i not in recorded or recorded[i].address != listed[i]]
-    return {**recorded, **{i: _next(i, listed[i], facts, removed=False) for i in news}, **planned.changes}
+    addresses = facts.conf.db_bind_addresses
+    unrecorded = [i for i in facts.nodes & addresses.keys() if i not in recorded or recorded[i].address != addresses[i]]
+    return {
+        **recorded,
+        **{i: _next_change(i, addresses[i], facts, removed=False) for i in unrecorded},
+        **planned.changes,
+    }
 
 
-def _find(word: str, facts: Facts) -> str:
+def _find_member(word: str, facts: Facts) -> str:
     listed = facts.conf.db_bind_addresses
     if word in (*listed, *facts.nodes, *facts.conf.departed):
         return word
@@ -113,15 +119,15 @@ def _find(word: str, facts: Facts) -> str:
 
 
 def _id_at(address: str, facts: Facts) -> str:
-    """Return the id for an address that was given without one, and at which no member has answered with its own."""
-    if listed := facts.listed_at(address):
-        return listed
+    """Choose the id for an address that was given without one, when no member there has reported its own."""
+    if listed_id := facts.listed_at(address):
+        return listed_id
     port = facts.conf.dqlite_port
-    place = host_port.comparable(address, port)
+    key = host_port.comparable(address, port)
     removed = {i: _last_address(i, facts) for i in facts.conf.departed}
-    former = [i for i, last in removed.items() if last and host_port.comparable(last, port) == place]
-    if former := [i for i in former if host_port.comparable(i, port) != place]:
-        # A removed member does not answer. If it is started again, it can join only under its own id.
+    former = [i for i, last in removed.items() if last and host_port.comparable(last, port) == key]
+    if former := [i for i in former if host_port.comparable(i, port) != key]:
+        # A removed member does not respond. If it is restarted, it can only join under its own id.
         member = natural_order.sort(former)[-1]
         raise errors.Refused(
             f"{address} was the address of the removed member {member}: specify {member}={address} if the member there"
@@ -130,18 +136,18 @@ def _id_at(address: str, facts: Facts) -> str:
     return address
 
 
-def _replace(goes: str, request: Request, facts: Facts) -> Plan:
-    if goes in facts.answering:
+def _replace(old_id: str, request: Request, facts: Facts) -> Plan:
+    if old_id in facts.answering:
         raise errors.Refused(
-            f"member {goes} is still running: use add-member for the new member first, then remove-member"
+            f"member {old_id} is still running: use add-member for the new member first, then remove-member"
         )
-    address = request.address or _last_address(goes, facts)
+    address = request.address or _last_address(old_id, facts)
     if not address:
-        raise errors.Refused(f"member {goes} was removed: specify the new machine's address")
-    comes = request.new_id or (_id_at(address, facts) if request.address else goes)
-    if comes == goes:  # The leader removes the old node when the new one joins.
-        return Plan("", comes, _add(comes, address, facts))
-    return Plan(goes, comes, _add(comes, address, facts, goes) | _remove(goes, facts))
+        raise errors.Refused(f"member {old_id} was removed: specify the new machine's address")
+    new_id = request.new_id or (_id_at(address, facts) if request.address else old_id)
+    if new_id == old_id:  # The leader removes the old node when the new one joins.
+        return Plan("", new_id, _add(new_id, address, facts))
+    return Plan(old_id, new_id, _add(new_id, address, facts, old_id) | _remove(old_id, facts))
 
 
 def _add(member: str, address: str, facts: Facts, instead_of: str = "") -> dict[str, Change]:
@@ -164,12 +170,16 @@ def _add(member: str, address: str, facts: Facts, instead_of: str = "") -> dict[
         raise errors.Refused(f"{address} is on another machine: first restart all members with a `secret`")
     if member in facts.departed:
         raise errors.Refused(f"{member} is in `departed`: choose another id, or restart all members without that entry")
-    before = _last_address(member, facts)
-    moves = before and host_port.comparable(before, conf.dqlite_port) != host_port.comparable(address, conf.dqlite_port)
-    if moves and not (member in conf.db_bind_addresses and facts.is_only_invited(member)):
-        # If the old machine returned, each of the two would take the other's place again and again.
-        raise errors.Refused(f"the id {member} belongs to the machine at {before}: give the new machine a different id")
-    return {member: _next(member, address, facts, removed=False)}
+    previous = _last_address(member, facts)
+    is_moving = previous and host_port.comparable(previous, conf.dqlite_port) != host_port.comparable(
+        address, conf.dqlite_port
+    )
+    if is_moving and not (member in conf.db_bind_addresses and facts.is_only_invited(member)):
+        # If the old machine came back, the two would keep replacing each other.
+        raise errors.Refused(
+            f"the id {member} belongs to the machine at {previous}: give the new machine a different id"
+        )
+    return {member: _next_change(member, address, facts, removed=False)}
 
 
 def _remove(member: str, facts: Facts) -> dict[str, Change]:
@@ -178,13 +188,14 @@ def _remove(member: str, facts: Facts) -> dict[str, Change]:
     if member in facts.nodes:
         _check_quorum(member, facts)
     address = "" if facts.is_only_invited(member) else _last_address(member, facts)
-    # A member that was added by its address alone may have brought another id along.
+    # A member that was added by address alone may have joined with a different id.
     entries = {member, *(i for i in facts.changes.members if facts.aliases.get(i) == member and i not in facts.nodes)}
-    return {i: _next(i, address, facts, removed=True) for i in entries}
+    return {i: _next_change(i, address, facts, removed=True) for i in entries}
 
 
 def _check_quorum(member: str, facts: Facts) -> None:
-    # Otherwise one member's list could lack a majority of the voters, and that member could go on alone beside them.
+    # Otherwise one member's list could omit a majority of the voters, and that member could continue alone while they
+    # also keep running.
     if leaving := natural_order.sort(facts.nodes & set(facts.conf.departed)):
         raise NotYet(
             f"member {', '.join(leaving)} is still being removed: see dbaccessor status, then repeat the command"
@@ -206,6 +217,6 @@ def _last_address(member: str, facts: Facts) -> str:
     return facts.conf.db_bind_addresses.get(member) or (change.address if change is not None else "")
 
 
-def _next(member: str, address: str, facts: Facts, *, removed: bool) -> Change:
-    before = facts.changes.members.get(member)
-    return Change(1 if before is None else before.number + 1, address, removed, facts.epoch)
+def _next_change(member: str, address: str, facts: Facts, *, removed: bool) -> Change:
+    previous = facts.changes.members.get(member)
+    return Change(1 if previous is None else previous.number + 1, address, removed, facts.epoch)

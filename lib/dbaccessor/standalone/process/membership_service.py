@@ -1,8 +1,8 @@
-"""Carries out the commands on a running member, and keeps its controller.conf up to date with those run elsewhere.
+"""Executes membership commands on a running member, and applies those run elsewhere to its controller.conf.
 
-A transaction on one row of the database puts the commands in order. The members then tell each other all changes, in
-every question and answer for their identity. The database alone would not do: a member that was down may not know the
-leader's address, a removed member may not read, and a restore takes rows back.
+Commands are serialized by a transaction on a single database row. The members then exchange all changes in every
+identity request and response. The database alone is not enough: a member that was down may not know the leader's
+address, a removed member is not allowed to read, and a restore rolls rows back.
 """
 
 from __future__ import annotations
@@ -55,9 +55,10 @@ _WRITE: Final = (
 
 
 class _Row(msgspec.Struct, frozen=True):
-    """The commands' changes, as the database stores them.
+    """The membership changes, as stored in the database.
 
-    The row counts only in its epoch. One from a backup may remove a member that the operator has listed since.
+    The row is only valid in its own epoch. A row from a backup could remove a member that the operator has listed
+    since.
     """
 
     epoch: Epoch
@@ -66,19 +67,19 @@ class _Row(msgspec.Struct, frozen=True):
 
 class Save(Protocol):
     def __call__(self, changes: Changes, nodeless: Collection[str]) -> None:
-        """Write controller.conf with these changes. `nodeless` are the kept ids that the leader has no node of."""
+        """Write controller.conf with these changes. `nodeless` are the kept ids for which the leader has no node."""
 
 
 async def run(worker: Worker, state_dir: Path, departed: Collection[str], save: Save) -> None:
-    """Run until cancelled. Begin before the accessor serves, because its node may need the changes to get that far.
+    """Run until cancelled. Start this before the accessor is serving, because the node may need the changes first.
 
-    `departed` is the member's argument.
+    `departed` is the member's argument of that name.
     """
     await _Service(worker, state_dir, departed, save).run()
 
 
 class _Service:
-    """Executes the commands that change the members, and saves the changes that other members report."""
+    """Executes membership commands, and saves the changes that other members report."""
 
     def __init__(self, worker: Worker, state_dir: Path, departed: Collection[str], save: Save) -> None:
         self._worker = worker
@@ -90,28 +91,30 @@ class _Service:
         self._departed = frozenset(departed)
         self._save = save
         self._loop = asyncio.get_running_loop()
-        # Everything that this process has learned. It is ahead of the configuration in force, or equal to it.
-        self._known = Changes()
+        # All the changes that this process has learned of. They may be ahead of the active configuration.
+        self._known_changes = Changes()
         self._problem = ""
 
     async def run(self) -> None:
         async with contextlib.AsyncExitStack() as stack, asyncio.TaskGroup() as group:
             try:
                 await stack.enter_async_context(command_socket.serving(self._state_dir, self._execute))
-            except OSError as error:  # A full disk must not keep the member from starting.
+            except OSError as error:  # A full disk must not prevent the member from starting.
                 log.warning("membership commands will not work in %s: %s", self._state_dir, error)
             group.create_task(self._watch_row())
             while True:
-                self._learn()
+                self._merge_changes()
                 await ticks.next_tick(_TICK_SECONDS)
 
     async def _watch_row(self) -> None:
-        """On the leader, pick up a change whose member died between its commit and telling the others."""
+        """On the leader, pick up a change whose member crashed after committing it but before telling the others."""
         while True:
             await ticks.next_tick(_ROW_SECONDS)
             if self._worker.state == "serving" and self._worker.view.leading:
                 with contextlib.suppress(errors.DbAccessorError, OSError):
-                    self._learn(self._from_row((await self._worker.databases.database(CONTROLLER).read(_READ)).rows))
+                    self._merge_changes(
+                        self._from_row((await self._worker.databases.database(CONTROLLER).read(_READ)).rows)
+                    )
 
     def _from_row(self, rows: Collection[Collection[object]]) -> Changes:
         for (value,) in rows:
@@ -122,35 +125,35 @@ class _Service:
                     return row.changes
         return Changes()
 
-    def _learn(self, *more: Changes) -> bool:
-        """Save what the other members have told, and `more`. Return whether all of it is in force already."""
+    def _merge_changes(self, *extra: Changes) -> bool:
+        """Save the changes that other members reported, plus `extra`. Return whether all are already in effect."""
         conf = self._worker.conf
         identity = self._worker.identity
         if conf is None or conf.changes is None:
             return False
-        # A removed member has no say, unless raft lists it: the cluster may have been recovered from its data.
-        out = set(conf.departed) - {controller_of(member.name) for member in self._worker.view.members}
-        heard = [told for sender, told in self._peer_news.changes.copy().items() if sender not in out]
+        # Ignore removed members, unless raft lists them: the cluster may have been recovered from such a member's data.
+        ignored = set(conf.departed) - {controller_of(member.name) for member in self._worker.view.members}
+        reports = [report for sender, report in self._peer_news.changes.copy().items() if sender not in ignored]
         if identity is not None:
             cluster_id = (identity.superseded or identity.epoch).cluster_id
-        elif len(ids := {told.cluster_id for told in heard}) == 1:
+        elif len(ids := {report.cluster_id for report in reports}) == 1:
             cluster_id = ids.pop()  # A member without data needs the changes to find the leader.
         else:
             return False
-        self._known = Changes.of_cluster(cluster_id, [conf.changes, self._known, *heard, *more])
-        is_in_force = self._known.members == conf.changes.members
+        self._known_changes = Changes.of_cluster(cluster_id, [conf.changes, self._known_changes, *reports, *extra])
+        is_in_effect = self._known_changes.members == conf.changes.members
         nodeless = self._nodeless(conf)
-        if is_in_force and not nodeless:
+        if is_in_effect and not nodeless:
             return True
         try:
-            self._save(self._known, nodeless)
+            self._save(self._known_changes, nodeless)
             self._worker.nudge()
             self._problem = ""
         except (BadConf, NewerFile, OSError) as error:
             if str(error) != self._problem:
                 log.error("cannot save a membership change: %s", error)
             self._problem = str(error)
-        return is_in_force
+        return is_in_effect
 
     def _nodeless(self, conf: ControllerConf) -> set[str]:
         if not conf.kept or self._worker.state != "serving":
@@ -174,11 +177,11 @@ class _Service:
                 raise errors.Refused(
                     f"{request.address} would be unable to join, because {problem.cause}: {problem.remedy}"
                 )
-        plan = await self._decide_in_turn(request)
+        plan = await self._decide_with_retries(request)
         log.info("%s: %s", request.command, dict(plan.changes) or "no changes")
         return await self._await_effect(plan)
 
-    async def _decide_in_turn(self, request: Request) -> Plan:
+    async def _decide_with_retries(self, request: Request) -> Plan:
         deadline = self._loop.time() + _DECIDE_SECONDS
         while True:
             try:
@@ -189,17 +192,18 @@ class _Service:
             await asyncio.sleep(_PAUSE_SECONDS)
 
     async def _check_newcomer(self, request: Request) -> Request:
-        """Return the request with the address in its stored form, and with the id of the member that answers there."""
+        """Return the request with a normalized address, and with the id of the member that responds there."""
         try:
-            place = host_port.parse(request.address)
+            address = host_port.parse(request.address)
         except host_port.BadAddress as error:
             raise errors.Refused(str(error)) from error
-        if place.is_wildcard:
+        if address.is_wildcard:
             raise errors.Refused(
-                f"{place} does not identify a machine: specify the address at which the other members reach the new one"
+                f"{address} does not identify a machine: specify the address at which the other members reach the"
+                " new one"
             )
-        request = msgspec.structs.replace(request, address=str(place))
-        if self._dialer.keyring is None and place.is_remote:
+        request = msgspec.structs.replace(request, address=str(address))
+        if self._dialer.keyring is None and address.is_remote:
             return request  # Send nothing unencrypted. `membership_plan` refuses this.
         try:
             answer = await self._dialer.ask(request.address)
@@ -208,17 +212,17 @@ class _Service:
         except DialError:
             return request
         if request.new_id not in ("", answer.controller_id):
-            raise errors.Refused(f"{place} responded as member {answer.controller_id}: correct the id or the address")
+            raise errors.Refused(f"{address} responded as member {answer.controller_id}: correct the id or the address")
         if answer.holds_data and not self._advertisement.cluster.includes(
             answer.cluster_uuid, answer.epoch, answer.name
         ):
             raise errors.Refused(
-                f"{place} has the data of another cluster: correct the address, or start that member with an empty"
+                f"{address} has the data of another cluster: correct the address, or start that member with an empty"
                 " directory and this cluster's `members`"
             )
         if answer.changes is None:
             raise errors.Refused(
-                f"{place} would not learn of membership changes: run connect or serve there, with version 0.4.0 or"
+                f"{address} would not learn of membership changes: run connect or serve there, with version 0.4.0 or"
                 " later"
             )
         return msgspec.structs.replace(request, new_id=answer.controller_id)
@@ -228,7 +232,7 @@ class _Service:
         view = await self._await_leader()
 
         async def decide(tx: Transaction) -> tuple[Plan, Changes]:
-            if not self._learn(self._from_row((await tx.query(_READ)).rows)):
+            if not self._merge_changes(self._from_row((await tx.query(_READ)).rows)):
                 raise membership_plan.NotYet(self._problem or "another membership change is in progress: try again")
             facts = self._facts(view)
             plan = membership_plan.plan(request, facts)
@@ -239,11 +243,11 @@ class _Service:
             return plan, changes
 
         plan, changes = await self._worker.databases.database(CONTROLLER).run(decide)
-        self._learn(changes)
+        self._merge_changes(changes)
         return plan
 
     async def _await_leader(self) -> ClusterView:
-        """Return a view in which every member has just been asked. Raises NotReady."""
+        """Wait for a leader, and return a view from a fresh survey of all members. Raises NotReady."""
         deadline = self._loop.time() + _LEADER_SECONDS
         while not (view := await self._worker.survey()).leader or self._worker.state != "serving":
             if self._loop.time() >= deadline:
@@ -255,19 +259,19 @@ class _Service:
 
     def _facts(self, view: ClusterView) -> Facts:
         ids = {member.dqlite_id: controller_of(member.name) for member in view.members}
-        learned = Store(self._state_dir).members()
+        stored_members = Store(self._state_dir).members()
         return Facts(
             conf=self._conf,
-            changes=self._known,
+            changes=self._known_changes,
             epoch=view.identity.epoch.number if view.identity is not None else 0,
             nodes=frozenset(ids.values()),
             voters=frozenset(ids[member.dqlite_id] for member in view.members if member.role is Role.VOTER),
             answering=frozenset(ids[i] for i in ids.keys() & view.alive),
             healthy=frozenset(ids[i] for i in ids.keys() & view.alive - view.ailing.keys()),
             earlier=frozenset(i for i, a in view.last_answers.items() if a.changes is None and i in ids.values()),
-            remembered=frozenset(known.controller_id for known in learned.known),
+            remembered=frozenset(known.controller_id for known in stored_members.known),
             departed=self._departed,
-            aliases=learned.aliases,
+            aliases=stored_members.aliases,
         )
 
     @property
@@ -276,19 +280,19 @@ class _Service:
         return self._worker.conf
 
     async def _await_effect(self, plan: Plan) -> str:
-        """Wait until the running members know the change, and the old node is gone. Return what to do next."""
+        """Wait until the running members know of the change and the old node is gone. Return the next steps."""
         deadline = self._loop.time() + _EFFECT_SECONDS
         while True:
             view = await self._worker.survey()
             nodes = {controller_of(member.name) for member in view.members}
-            told = {i: a.changes for i, a in view.answers.items() if i in nodes and a.changes is not None}
-            behind = [i for i, changes in told.items() if not changes.includes(plan.changes)]
-            is_led = view.leading or view.leader_answer is not None
-            if self._learn() and is_led and not behind and plan.goes not in nodes:
+            reported = {i: a.changes for i, a in view.answers.items() if i in nodes and a.changes is not None}
+            behind = [i for i, changes in reported.items() if not changes.includes(plan.changes)]
+            has_leader = view.leading or view.leader_answer is not None
+            if self._merge_changes() and has_leader and not behind and plan.goes not in nodes:
                 return "\n".join(_report(plan, self._conf, view))
             if self._loop.time() >= deadline:
-                keep = f"keep member {plan.goes} running until dbaccessor status no longer lists it"
-                remedy = keep if plan.goes in nodes else f"see the log of member {', '.join(behind) or 'here'}"
+                keep_running = f"keep member {plan.goes} running until dbaccessor status no longer lists it"
+                remedy = keep_running if plan.goes in nodes else f"see the log of member {', '.join(behind) or 'here'}"
                 raise errors.Indefinite(f"the change has been recorded but is still in progress: {remedy}")
             await asyncio.sleep(_PAUSE_SECONDS)
 
@@ -301,8 +305,8 @@ def _report(plan: Plan, conf: ControllerConf, view: ClusterView) -> list[str]:
     elif plan.comes in view.answers:
         lines.append(f"member {plan.comes} is joining: dbaccessor status shows when it has caught up")
     elif plan.comes:
-        listed = conf.db_bind_addresses
-        members = ",".join(i if i == listed[i] else f"{i}={listed[i]}" for i in natural_order.sort(listed))
+        addresses = conf.db_bind_addresses
+        members = ",".join(i if i == addresses[i] else f"{i}={addresses[i]}" for i in natural_order.sort(addresses))
         lines.append(f"member {plan.comes} can now join: start it with an empty directory and the members {members}")
     elif len(view.members) < 3:
         lines.append("the cluster has fewer than three members, so losing one stops writes")

@@ -1,4 +1,4 @@
-"""Starts and stops the applier as the member's node and its cluster change, and says whether reads are local."""
+"""Starts and stops the applier as the member's node and cluster change, and reports whether reads are local."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from dbaccessor.support import ticks
 
 OFF: Final = "`local_reads` is off"
 _WITHOUT_READ_INDEX: Final = ("0.1.", "0.2.", "0.3.")
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 _STOP_SECONDS: Final = 5.0
 
 
 def find_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int | None) -> LocalReads | None:
-    """Return why this member keeps no replica, until its arguments or the members change."""
+    """Return why this member cannot keep a replica with the current arguments and members, or None if it can."""
     if not is_wanted:
         return LocalReads(False, OFF, lasting=True)
     if platform.machine() != "x86_64":
@@ -45,14 +45,14 @@ def find_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int | No
 
 
 class AccessorWithReplica(DbAccessor):
-    """The accessor of a member's process. Run `keep_replica` concurrently with its block.
+    """The accessor used in a member process. Run `keep_replica` concurrently with its `async with` block.
 
-    `on_worker` gets the worker when it starts, which may be long before the block begins.
+    `on_worker` is called with the worker when it starts, which may be long before the block is entered.
     """
 
     def __init__(self, state_dir: Path, is_wanted: bool, on_worker: Callable[[Worker], None]) -> None:
         super().__init__(state_dir, ready_seconds=math.inf)
-        self._is_wanted = is_wanted
+        self._is_enabled = is_wanted
         self._on_worker = on_worker
         self._applier: Applier | None = None
 
@@ -65,10 +65,10 @@ class AccessorWithReplica(DbAccessor):
         return msgspec.structs.replace(status, local_reads=self._describe_reads(status.cluster))
 
     async def keep_replica(self) -> None:
-        """Run until cancelled."""
+        """Start and stop the applier as needed, until cancelled."""
         await asyncio.to_thread(shutil.rmtree, self._state_dir / shared_state.FOLDER, ignore_errors=True)
         try:
-            while self._is_wanted:
+            while self._is_enabled:
                 node = self._worker.running_node() if self._worker is not None else None
                 if node is not None and self._obstacle():
                     node = None
@@ -77,13 +77,13 @@ class AccessorWithReplica(DbAccessor):
                 elif self._applier is None and node is not None:
                     self._applier = Applier(self._state_dir, *node)
                 else:
-                    await ticks.next_tick(_LOOK_SECONDS)
+                    await ticks.next_tick(_POLL_SECONDS)
         finally:
             await self._stop_applier()
 
     def _obstacle(self) -> LocalReads | None:
         identity = self._running.identity
-        return find_obstacle(self._is_wanted, self._running.members, identity.dqlite_id if identity else None)
+        return find_obstacle(self._is_enabled, self._running.members, identity.dqlite_id if identity else None)
 
     def _describe_reads(self, cluster: Cluster | None) -> LocalReads:
         if obstacle := self._obstacle():

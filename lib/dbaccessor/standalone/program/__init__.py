@@ -1,1 +1,1 @@
-"""Runs in the application: starts its member's process, supervises it, and detaches from it at exit."""
+"""The code that runs in the application: it starts the member process, supervises it, and detaches at exit."""

@@ -1,4 +1,4 @@
-"""The clusters that this process uses, each with one client and at most one member, until the process exits."""
+"""Tracks the clusters that this process uses, each with one client and at most one member, until it exits."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class Cluster:
         self.client.call(lambda: self.client.databases.delete(database))
 
     def close(self, afterwards: Afterwards) -> None:
-        """Close the client, and leave the member. The client's connections can no longer be used."""
+        """Close the client and detach from the member. The client's connections can no longer be used."""
         process = _this_process()
         with process.lock:
             if process.clusters.get(self.settings) is not self:
@@ -111,7 +111,7 @@ class Cluster:
 class _Process:
     """The clusters of one process."""
 
-    # The lock is made at the first use, and so after gevent has patched a forked worker.
+    # The lock is created on first use, which is after gevent has patched a forked worker.
     lock: threading.Lock = field(default_factory=lambda: threading.Lock())
     clusters: dict[Settings, Cluster] = field(default_factory=dict)
 
@@ -150,7 +150,7 @@ def get(settings: Settings) -> Cluster:
 def close_all() -> None:
     """Close this process's connections, and stop its members. Return when they have released their directories.
 
-    A member runs on if another process uses it, or if `dbaccessor serve` runs it.
+    A member keeps running if another process uses it, or if `dbaccessor serve` runs it.
     """
     _close_all("stop")
 

@@ -1,4 +1,4 @@
-"""Creates a member's database, once the cluster is safe enough for it."""
+"""Creates a member's database once the cluster has enough voters."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ PASSING = (*errors.LATER, errors.Indefinite)
 
 
 async def attempt(connector: OutsideConnector, databases: Databases, name: str, members: int, deadline: float) -> None:
-    """Create or complete the database. `members` is how many the cluster is to have. Raises PASSING or Refused."""
+    """Create the database or finish creating it. `members` is the target cluster size. Raises PASSING or Refused."""
     try:
         listed = await databases.names(deadline_seconds=retry.left(deadline))
     except errors.Refused as error:
@@ -28,11 +28,12 @@ async def attempt(connector: OutsideConnector, databases: Databases, name: str, 
         if name != CONTROLLER:
             await _finish(databases, name, deadline)
         return
-    # Until then, the loss of the founder's disk would lose acknowledged writes, and no other member would know.
+    # Wait for the voters. Otherwise, losing the first member's disk would lose acknowledged writes, and no other member
+    # would know.
     async with await connector.to_leader(deadline=deadline) as leader:
         voters = sum(member.role is Role.VOTER for member in await leader.cluster())
-    if voters < (wanted := quorum.targets(members).voters):
-        raise errors.NotReady(f"{voters} of {wanted} voters have joined")
+    if voters < (required_voters := quorum.targets(members).voters):
+        raise errors.NotReady(f"{voters} of {required_voters} voters have joined")
     await databases.create(name, deadline_seconds=retry.left(deadline))
 
 
@@ -42,5 +43,5 @@ async def _finish(databases: Databases, name: str, deadline: float) -> None:
     except errors.Refused as error:
         if isinstance(error, PASSING):
             raise
-        # For example, the database is full. Only a program that can open it is able to repair that.
+        # For example, the database is full. Only a program that can still open it can fix that.
         log.warning("cannot finish creating the database %s: %s", name, error)

@@ -1,8 +1,9 @@
-"""Lets a program store its last rows while it exits: in `atexit`, `logging`, `__del__` and a generator's `finally`.
+"""Lets a program write to its database during exit: in `atexit`, `logging`, `__del__` and a generator's `finally`.
 
-The interpreter calls most finalizers only after it has stopped all other threads, and some after it has emptied the
-modules. No client can work then. So the finalizers that may use a database run earlier, right after `atexit`.
-Those that a running thread may use do not run, because they could commit half of its transaction.
+The interpreter calls most finalizers only after it has stopped all other threads, and some only after it has cleared
+the modules. The client cannot work at that point, so finalizers that may use a database are run earlier, right after
+`atexit`. Objects that a running thread may still use are not finalized, because that could commit half of its
+transaction.
 """
 
 from __future__ import annotations
@@ -22,24 +23,25 @@ from typing import Any, Final
 from dbaccessor.standalone.program import references
 
 _DATABASE_PACKAGES: Final = ("dbaccessor", "sqlite3")
-_STREAM: Final = io.IOBase.__base__  # Unlike IOBase, it is also a base of the streams in C.
+# Unlike IOBase, this is also a base class of the streams that are implemented in C.
+_STREAM: Final = io.IOBase.__base__
 _CONTAINERS: Final = (dict, list, tuple, set, collections.deque)
-# These bound the search for a database. A larger container holds a program's data, and not its connection.
+# These limits bound the search for a database. A larger container is assumed to hold data rather than a connection.
 _MAX_DISTANCE: Final = 12
 _MAX_ITEMS: Final = 1000
 _MAX_NESTING: Final = 3
-_IN_USE: Final = (
+_IN_USE_WARNING: Final = (
     "dbaccessor: a thread is still running, so {} cannot store its final writes: join the thread before exiting"
 )
 
 
 def call_last(work: Callable[[], None]) -> None:
-    """Call `work` after all functions of `atexit`, also after those that were registered earlier."""
+    """Call `work` after all `atexit` functions, including those that were registered earlier."""
     atexit.register(_LastCall(work).arm)
 
 
 class _LastCall:
-    """`atexit` lets go of its functions when it has called them all. Threads still run then."""
+    """Runs `work` when `atexit` releases its functions, after calling them all. Threads are still running then."""
 
     def __init__(self, work: Callable[[], None]) -> None:
         self._work = work
@@ -54,26 +56,26 @@ class _LastCall:
 
 
 def finalize_database_users() -> None:
-    """Finalize the objects and generators that can reach a database. The interpreter does not do it a second time."""
-    if held := list(references.variables_of_threads()):
-        _collect_garbage()  # An object that no module reaches afterwards may be on a thread's stack, as in a `with`.
+    """Finalize the objects and generators that can reach a database. The interpreter will not finalize them again."""
+    if thread_variables := list(references.variables_of_threads()):
+        _collect_garbage()  # Afterwards, an object that no module can reach may be on a thread's stack, as in a `with`.
     candidates = _candidates()
-    nearby = [each for _, each in references.search(candidates, _used_unless_large, _MAX_DISTANCE).values()]
+    nearby = [obj for _, obj in references.search(candidates, _used_unless_large, _MAX_DISTANCE).values()]
     referrers = collections.defaultdict(list)
-    for each in nearby:
-        for used in _used_unless_large(each):
-            referrers[id(used)].append(each)
-    database_code = [each for each in nearby if references.package_of(each) in _DATABASE_PACKAGES]
-    distances = references.search(database_code, lambda each: referrers[id(each)], _MAX_DISTANCE)
-    users = sorted((each for each in candidates if id(each) in distances), key=lambda user: -distances[id(user)][0])
-    if users and held:
-        in_use = references.search(held, _used_by)
-        connections = [each for each in nearby if _is_connection(each) and (id(each) in in_use or _is_halfway(each))]
-        in_use |= references.search(connections, lambda each: referrers[id(each)])
-        free = references.search([sys.modules], gc.get_referents).keys() - in_use.keys()
-        if names := {type(user).__qualname__ for user in users if id(user) not in free}:
-            print(_IN_USE.format(", ".join(sorted(names))), file=sys.__stderr__)  # A log handler might commit.
-        users = [user for user in users if id(user) in free]
+    for obj in nearby:
+        for referent in _used_unless_large(obj):
+            referrers[id(referent)].append(obj)
+    database_code = [obj for obj in nearby if references.package_of(obj) in _DATABASE_PACKAGES]
+    distances = references.search(database_code, lambda obj: referrers[id(obj)], _MAX_DISTANCE)
+    users = sorted((obj for obj in candidates if id(obj) in distances), key=lambda user: -distances[id(user)][0])
+    if users and thread_variables:
+        in_use = references.search(thread_variables, _used_by)
+        connections = [obj for obj in nearby if _is_connection(obj) and (id(obj) in in_use or _is_mid_transaction(obj))]
+        in_use |= references.search(connections, lambda obj: referrers[id(obj)])
+        finalizable = references.search([sys.modules], gc.get_referents).keys() - in_use.keys()
+        if names := {type(user).__qualname__ for user in users if id(user) not in finalizable}:
+            print(_IN_USE_WARNING.format(", ".join(sorted(names))), file=sys.__stderr__)  # A log handler might commit.
+        users = [user for user in users if id(user) in finalizable]
     for user in _owners_first(users):
         ctypes.pythonapi.PyObject_CallFinalizer(ctypes.py_object(user))
 
@@ -86,26 +88,26 @@ def flush_standard_streams() -> None:
 
 
 def _collect_garbage() -> None:
-    """Keep the connections meanwhile. One would otherwise roll back before its owner's `__del__` has committed."""
-    kinds = {id(type(each)): each for each in gc.get_objects()}
+    """Collect garbage, but keep connections alive, or one could roll back before its owner's `__del__` commits."""
+    kinds = {id(type(obj)): obj for obj in gc.get_objects()}
     connection_kinds = {key for key, example in kinds.items() if _is_connection(example)}
     kinds.clear()
-    _connections = [each for each in gc.get_objects() if id(type(each)) in connection_kinds]
+    _connections = [obj for obj in gc.get_objects() if id(type(obj)) in connection_kinds]
     gc.collect()
 
 
-def _is_halfway(connection: Any) -> bool:
-    """Return whether a thread that still runs has left a transaction open on one of our connections."""
+def _is_mid_transaction(connection: Any) -> bool:
+    """Return whether another running thread has an open transaction on one of our connections."""
     others = sys._current_frames().keys() - {threading.get_ident()}
     return getattr(connection, "_last_thread", 0) in others and connection._transactions.is_open
 
 
 def _candidates() -> list[object]:
     """Return the objects whose finalizer runs the program's code. The interpreter never closes stdout and stderr."""
-    objects = [each for each in gc.get_objects() if each is not sys.stdout and each is not sys.stderr]
-    kinds = {id(kind): kind for kind in map(type, objects)}  # A metaclass may have its own idea of equality.
+    objects = [obj for obj in gc.get_objects() if obj is not sys.stdout and obj is not sys.stderr]
+    kinds = {id(kind): kind for kind in map(type, objects)}  # A metaclass may override equality.
     with_finalizer = {key for key, kind in kinds.items() if _has_own_finalizer(kind)}
-    return [each for each in objects if id(type(each)) in with_finalizer or _is_own_suspended_generator(each)]
+    return [obj for obj in objects if id(type(obj)) in with_finalizer or _is_own_suspended_generator(obj)]
 
 
 def _is_own_suspended_generator(value: object) -> bool:
@@ -127,12 +129,12 @@ def _is_connection(value: object) -> bool:
 
 
 def _used_by(value: object) -> list[object]:
-    """A search ends at a connection, because the client behind it is shared by all threads."""
+    """Return an object's referents. The search stops at a connection, whose client is shared by all threads."""
     return [type(value)] if _is_connection(value) else references.used_by(value)
 
 
 def _used_unless_large(value: object) -> list[object]:
-    return used if len(used := _used_by(value)) <= _MAX_ITEMS else []
+    return referents if len(referents := _used_by(value)) <= _MAX_ITEMS else []
 
 
 def _owners_first(users: list[object]) -> Iterator[object]:
@@ -146,7 +148,7 @@ def _owners_first(users: list[object]) -> Iterator[object]:
 
 
 def _parts_of(owner: object) -> set[int]:
-    def contents(each: object) -> list[object]:
-        return _used_unless_large(each) if each is owner or type(each) in _CONTAINERS else []
+    def contents(obj: object) -> list[object]:
+        return _used_unless_large(obj) if obj is owner or type(obj) in _CONTAINERS else []
 
     return references.search([owner], contents, _MAX_NESTING + 1).keys() - {id(owner)}

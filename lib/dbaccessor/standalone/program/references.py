@@ -9,25 +9,25 @@ import types
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-# A shelf writes its cache in `__del__`, and its file may be redirected. Other standard modules store nothing.
+# A shelf flushes its cache in `__del__`, and its file may be redirected. No other standard module stores anything.
 _LIBRARIES: Final = (sys.stdlib_module_names - {"shelve"}) | {"dbaccessor"}
 
 
 def search(
     level: list[Any], step: Callable[[Any], list[Any]], max_distance: int = sys.maxsize
 ) -> dict[int, tuple[int, object]]:
-    """Follow `step` from these objects. Return the distance and the object for each id that was found."""
-    found: dict[int, tuple[int, object]] = {}
+    """Search breadth-first from `level`, following `step`. Return the distance and the object for each id reached."""
+    visited: dict[int, tuple[int, object]] = {}
     for distance in range(max_distance):
-        if not (new := {id(each): (distance, each) for each in level if id(each) not in found}):
+        if not (frontier := {id(obj): (distance, obj) for obj in level if id(obj) not in visited}):
             break
-        found |= new
-        level = [used for _, each in new.values() for used in step(each) if gc.is_tracked(used)]
-    return found
+        visited |= frontier
+        level = [referent for _, obj in frontier.values() for referent in step(obj) if gc.is_tracked(referent)]
+    return visited
 
 
 def used_by(value: object) -> list[object]:
-    """Return what an object refers to. Of a module, a function uses only the names in its code."""
+    """Return an object's referents. For a function, only the module globals that its code names are included."""
     if type(value) is types.FunctionType:
         return [value.__closure__, *([] if is_library(value) else _named_by(value.__code__, value.__globals__))]
     has_whole_module = type(value) is types.ModuleType or type(value) is types.FrameType
@@ -35,11 +35,11 @@ def used_by(value: object) -> list[object]:
 
 
 def variables_of_threads() -> Iterator[object]:
-    """Yield the local and global variables of each call in progress, except in threads that begin in our own code."""
-    tops = list(sys._current_frames().values())
+    """Yield the local and global variables of every active call, except in threads that start in our own code."""
+    top_frames = list(sys._current_frames().values())
     if greenlet := sys.modules.get("greenlet"):  # gevent runs threads as greenlets.
-        tops += [each.gr_frame for each in gc.get_objects() if issubclass(type(each), greenlet.greenlet)]
-    for top in filter(None, tops):
+        top_frames += [obj.gr_frame for obj in gc.get_objects() if issubclass(type(obj), greenlet.greenlet)]
+    for top in filter(None, top_frames):
         frames = [frame for frame, _ in traceback.walk_stack(top)]
         packages = [name for name in map(package_of, frames) if name not in ("threading", "contextlib")]
         if packages[-1:] != ["dbaccessor"]:
@@ -55,17 +55,17 @@ def _named_by(code: types.CodeType, variables: dict[str, Any]) -> list[object]:
     def attributes(value: object) -> list[object]:
         return [vars(value)[name] for name in names if name in vars(value)] if type(value) is types.ModuleType else []
 
-    named = [variables[name] for name in names if name in variables]
-    return [each for _, each in search([*named, *map(sys.modules.get, names)], attributes).values()]
+    referenced = [variables[name] for name in names if name in variables]
+    return [obj for _, obj in search([*referenced, *map(sys.modules.get, names)], attributes).values()]
 
 
 def is_library(value: object) -> bool:
-    """Return whether this is code of ours, or of the standard library."""
+    """Return whether this code belongs to dbaccessor or the standard library."""
     return package_of(value) in _LIBRARIES
 
 
 def package_of(value: object) -> str:
-    """Return the package of a module, class, function or frame, and otherwise ""."""
+    """Return the top-level package of a module, class, function or frame, or "" for any other object."""
     name: object = ""
     if type(value) is types.ModuleType:
         name = vars(value).get("__name__")

@@ -1,4 +1,4 @@
-"""Decides what a member does when its last program exits. The program cannot know whether another one will follow."""
+"""Decides what a member does when its last program exits, without knowing whether another program will follow."""
 
 from __future__ import annotations
 
@@ -9,14 +9,15 @@ from typing import Final
 
 from dbaccessor.standalone.messages import Afterwards
 
-# The kernel's PROC_PID_INIT_INO: the inode of the pid namespace outside of all containers.
+# The kernel's PROC_PID_INIT_INO: the inode of the host's pid namespace.
 _HOST_NAMESPACE: Final = 0xEFFFFFFC
 
 
 def afterwards() -> Afterwards:
-    """Return "stop", unless this process is a worker: one whose parent runs the same executable, and may replace it.
+    """Return "stop", unless this process is a worker, whose parent runs the same executable and may replace it.
 
-    When a container's main program exits, the kernel kills the member. So that program's workers return "yield".
+    Workers return "linger". The workers of a container's main program return "yield" instead, because the kernel kills
+    the member when that program exits.
     """
     parent = os.getppid()
     with contextlib.suppress(OSError, ValueError, IndexError):
@@ -27,7 +28,7 @@ def afterwards() -> Afterwards:
 
 
 def _is_fork() -> bool:
-    """Return the kernel's flag PF_FORKNOEXEC. A worker that has given up root may not look at its parent."""
+    """Return the kernel's PF_FORKNOEXEC flag. A worker that has dropped root may be unable to inspect its parent."""
     return bool(int(_stat("self")[6]) & 0x40)
 
 

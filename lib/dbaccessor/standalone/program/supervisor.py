@@ -1,6 +1,7 @@
-"""A program's side of its member: finds the process or starts it, starts it again after a crash, and relays its log.
+"""Supervises a member from its program: finds or starts the process, restarts it after a crash, and relays its log.
 
-The open connection makes the program a client. The kernel closes it when the program dies, so the member notices.
+The open connection is what makes the program a client. The kernel closes it when the program dies, so the member
+notices.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ log = logging.getLogger(__name__)
 
 _PAUSE_SECONDS: Final = 0.1
 _MAX_PAUSE_SECONDS: Final = 5.0
-# A member that has run for this long is started again after the shortest pause.
+# The back-off is reset once a member has run for this long.
 _STEADY_SECONDS: Final = 10.0
 _STOP_SECONDS: Final = 45.0
 _REAP_SECONDS: Final = 3.0
@@ -38,13 +39,13 @@ _CODE: Final = f"{__version__} {Path(__file__).resolve().parents[2]}"
 
 
 class Supervisor:
-    """Keeps a member running from now until `leave`. The constructor raises Refused if no process can be started."""
+    """Keeps a member running until `leave` is called. The constructor raises Refused if it cannot start a process."""
 
     def __init__(self, settings: Settings, state_dir: Path) -> None:
         self.failure: errors.DbAccessorError | None = None
-        """Why the latest member could not start. None once a member listens."""
+        """Why the most recent member could not start. None once a member is listening."""
         self.trouble = ""
-        """Why the latest member has ended. Empty once a member is ready."""
+        """Why the most recent member exited. Empty once a member is ready."""
         self._settings = settings
         self._state_dir = state_dir
         self._pid = os.getpid()
@@ -53,25 +54,25 @@ class Supervisor:
         self._member_pid: int | None = None  # Known only if this program has started the member.
         self._afterwards: Afterwards | None = None
         self._leaving = threading.Event()
-        self._sending = threading.Lock()
+        self._send_lock = threading.Lock()
         self._stream = self._attach()
         self._thread = threading.Thread(target=self._supervise, name="dbaccessor-keeper", daemon=True)
         self._thread.start()
 
     def is_prepared(self) -> bool:
-        """Return whether the member has its port, and the SQL functions that this program wants by now."""
+        """Return whether the member has its port, and has loaded the SQL functions that this program now needs."""
         if udf_loader.wanted() != self._hello.functions:
             self._hello = self._new_hello()
             self._send(self._hello)
         return self._state.listens and not self.lacks_functions()
 
     def lacks_functions(self) -> bool:
-        """Return whether a running member has yet to load a framework that this program has imported lately."""
+        """Return whether a running member has yet to load a framework that this program has recently imported."""
         state = self._state
         return self._stream is not None and state.listens and not set(self._hello.functions) <= set(state.functions)
 
     def waits_for(self) -> str:
-        """Return why the member does not serve, "" if it does, or if it is of an earlier version."""
+        """Return why the member is not serving, or "" if it is serving or runs an earlier version."""
         return "; ".join(filter(None, (self.trouble, self._state.waits_for)))
 
     def leave(self, afterwards: Afterwards) -> None:
@@ -86,31 +87,33 @@ class Supervisor:
         return Hello(pack(self._settings), _CODE, udf_loader.wanted(), wants_debug)
 
     def _send(self, message: Message) -> None:
-        with self._sending, contextlib.suppress(OSError):
+        with self._send_lock, contextlib.suppress(OSError):
             if (stream := self._stream) is not None:
                 socket_codec.send_line(stream, message)
 
     def _attach(self) -> socket.socket | None:
-        """Return a connection to the member, which may be a new one. None if another process has the directory."""
+        """Connect to the member, starting it if necessary. Return None if another process has the directory."""
         self._member_pid = None
-        with _forks.lock:
-            stream = _forks.withhold(socket.socket(socket.AF_UNIX))
+        with _fork_guard.lock:
+            stream = _fork_guard.withhold(socket.socket(socket.AF_UNIX))
         if sockets.connect(self._state_dir, stream):
             return stream
         stream.close()
-        with contextlib.suppress(OSError):  # The launcher reports it.
+        with contextlib.suppress(OSError):  # The launcher will report the error.
             if any(directory_lock.is_owned(self._state_dir, name) for name in (sockets.LOCK, sockets.SERVE_LOCK)):
                 # A program of version 0.3.0 runs the member in a thread, and has no socket for clients.
                 self._state = State(listens=True)
                 return None
         self._state = State()
-        with _forks.lock:
-            stream, its = map(_forks.withhold, socket.socketpair())
+        with _fork_guard.lock:
+            stream, member_end = map(_fork_guard.withhold, socket.socketpair())
         try:
-            its.setblocking(True)
-            self._member_pid = launching.launch(self._settings, self._state_dir, its, _forks.launching(its))
+            member_end.setblocking(True)
+            self._member_pid = launching.launch(
+                self._settings, self._state_dir, member_end, _fork_guard.launching(member_end)
+            )
         finally:
-            its.close()
+            member_end.close()
             if self._member_pid is None:
                 stream.close()
         return None if self._member_pid is None else stream
@@ -119,10 +122,10 @@ class Supervisor:
     def _supervise(self) -> None:
         pause = _PAUSE_SECONDS
         while True:
-            began = time.monotonic()
+            start_time = time.monotonic()
             if (stream := self._stream) is not None:
-                self._follow(stream)
-            if not self.trouble or time.monotonic() - began > _STEADY_SECONDS:
+                self._handle_connection(stream)
+            if not self.trouble or time.monotonic() - start_time > _STEADY_SECONDS:
                 pause = _PAUSE_SECONDS
             if self._leaving.wait(pause):
                 return
@@ -130,17 +133,17 @@ class Supervisor:
             try:
                 self._stream = self._attach()
             except (errors.Refused, OSError) as error:
-                self._record_end(str(error), errors.Refused(str(error)))
+                self._record_exit(str(error), errors.Refused(str(error)))
             else:
-                if self._stream is None:  # Waiting for another process is no failure, so it needs no back-off.
+                if self._stream is None:  # Waiting for another process is not a failure, so don't back off.
                     pause = _PAUSE_SECONDS
                     continue
             pause = min(2 * pause, _MAX_PAUSE_SECONDS)
 
-    def _follow(self, stream: socket.socket) -> None:
-        """Be the member's client until the connection ends."""
+    def _handle_connection(self, stream: socket.socket) -> None:
+        """Act as the member's client until the connection closes."""
         ending = None
-        has_spoken = False
+        has_responded = False
         self._state = State()
         with stream:
             stream.settimeout(None)
@@ -148,7 +151,7 @@ class Supervisor:
             if self._afterwards is not None:
                 self._send(Goodbye(self._afterwards))
             for message in member_client.receive(stream):
-                has_spoken = True
+                has_responded = True
                 match message:
                     case Log(name, level, text):
                         _relay(name, level, text)
@@ -165,14 +168,18 @@ class Supervisor:
             return
         if ending is not None:
             if failure := ending.failure():
-                self._record_end(str(failure), failure)
-        elif (words := launching.last_words(self._state_dir)) and not has_spoken and self._member_pid is not None:
-            self._record_end(words, errors.Refused(f"the member cannot start: {words}"))
-        elif has_spoken or self._member_pid is not None:
-            self._record_end(words or "it was killed, possibly because the system ran out of memory", None)
+                self._record_exit(str(failure), failure)
+        elif (
+            (stderr_tail := launching.last_words(self._state_dir))
+            and not has_responded
+            and self._member_pid is not None
+        ):
+            self._record_exit(stderr_tail, errors.Refused(f"the member cannot start: {stderr_tail}"))
+        elif has_responded or self._member_pid is not None:
+            self._record_exit(stderr_tail or "it was killed, possibly because the system ran out of memory", None)
         self._reap()
 
-    def _record_end(self, reason: str, failure: errors.DbAccessorError | None) -> None:
+    def _record_exit(self, reason: str, failure: errors.DbAccessorError | None) -> None:
         trouble = f"the member in {self._state_dir} has exited: {reason}"
         if trouble != self.trouble:
             log.error("%s", trouble)
@@ -180,7 +187,7 @@ class Supervisor:
         self.failure = failure
 
     def _reap(self) -> None:
-        """Collect the member's exit status if it is a child: a container's first process inherits every orphan."""
+        """Reap the member if it is our child, as when a container's first process has inherited it as an orphan."""
         deadline = time.monotonic() + _REAP_SECONDS
         with contextlib.suppress(ChildProcessError):
             while self._member_pid and not os.waitpid(self._member_pid, os.WNOHANG)[0] and time.monotonic() < deadline:
@@ -188,7 +195,7 @@ class Supervisor:
 
 
 def stop_if_unused(state_dir: Path) -> None:
-    """Stop a member that only waits for its program's next worker, and return when it has released the directory."""
+    """Stop a member that is only waiting for its program's next worker, and wait until it releases the directory."""
     for _ in member_client.tell(state_dir, Goodbye("stop"), _STOP_SECONDS):
         pass
 
@@ -197,8 +204,8 @@ def _relay(name: str, level: int, text: str) -> None:
     background_logs.watch(logging.getLogger(name)).log(level, "%s", text)
 
 
-class _Forks:
-    """Closes the connections to members in a forked child, which is a client only once it connects by itself."""
+class _ForkGuard:
+    """Closes the member connections in a forked child, which only becomes a client by opening its own."""
 
     def __init__(self) -> None:
         self.lock = threading.RLock()
@@ -213,7 +220,7 @@ class _Forks:
 
     @contextlib.contextmanager
     def launching(self, passed: socket.socket) -> Iterator[None]:
-        """Keep other threads from forking, and let the launcher inherit `passed`: gevent's subprocess really forks."""
+        """Block other threads from forking, and let the launcher inherit `passed` (gevent's subprocess does fork)."""
         with self.lock:
             self._streams.discard(passed)
             try:
@@ -227,4 +234,4 @@ class _Forks:
             stream.close()
 
 
-_forks = _Forks()
+_fork_guard = _ForkGuard()
