@@ -1,7 +1,7 @@
-"""An embedded, replicated SQLite that heals itself: one Dqlite node on each machine, owned by one worker.
+"""An embedded, replicated, self-healing SQLite: one Dqlite node per machine, each owned by one worker.
 
-`__all__` is the public API, with that of `dbapi`, `sqlite3`, `schema`, `ownconf` and `process`.
-docs/how-to/use-from-python.md shows how to begin, and ARCHITECTURE.md leads through the code.
+The public API is `__all__`, plus that of `dbapi`, `sqlite3`, `schema`, `ownconf` and `process`. See
+docs/how-to/use-from-python.md to get started, and ARCHITECTURE.md for a tour of the code.
 """
 
 from __future__ import annotations
@@ -66,8 +66,8 @@ __all__ = [
     "read_barrier",
 ]
 
-# The module that defines each exported name. Names that are missing here are in `dbaccessor.errors`.
-_HOMES = {
+# The module that defines each exported name. Names that are not listed here are in `dbaccessor.errors`.
+_DEFINING_MODULES = {
     "Batch": "dbaccessor.client.aio.batch_writer",
     "Change": "dbaccessor.client.aio.watch",
     "Database": "dbaccessor.client.aio.database",
@@ -99,7 +99,7 @@ def _load(name: str) -> object:
         return importlib.import_module(f"{__name__}.{name}")
     if name not in __all__:
         return compatibility.moved_module(__name__, name)
-    return getattr(importlib.import_module(_HOMES.get(name, "dbaccessor.errors")), name)
+    return getattr(importlib.import_module(_DEFINING_MODULES.get(name, "dbaccessor.errors")), name)
 
 
 def __dir__() -> list[str]:

@@ -1,4 +1,4 @@
-"""`python -m dbaccessor` is the command `dbaccessor`."""
+"""Runs the `dbaccessor` command as `python -m dbaccessor`."""
 
 import sys
 

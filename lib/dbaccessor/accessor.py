@@ -1,13 +1,13 @@
-"""Embeds the replicated database in your program: one process for each controller, with one `DbAccessor` in it.
+"""Embeds the replicated database in your program, with one process and one `DbAccessor` per controller.
 
     async with DbAccessor(Path("/var/lib/my-service"), version=1) as accessor:
         await accessor.create_database("inventory", schema.load(Path("patches")))
         inventory = accessor.database("inventory")
         await inventory.run(...)
 
-The state directory holds the node's data and `controller.conf`, which names the controllers
-(docs/how-to/embed-dbaccessor.md). The node runs inside this process. At the end of the block, the node hands over its
-role to another member, and stops.
+The state directory holds the node's data and `controller.conf`, which lists the controllers
+(docs/how-to/embed-dbaccessor.md). The node runs inside this process. When the block exits, the node hands its role over
+to another member and stops.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _POLL_SECONDS = 0.05
 
 
 class DbAccessor:
-    """Owns the node of one state directory while the `async with` block runs.
+    """Runs the node in a state directory for the duration of an `async with` block.
 
     `version` is your program's version. Increase it in every release that adds a schema patch with `needs version`.
     If the node fails in a way that requires a new process, the block is cancelled and raises the node's error. Put
@@ -55,10 +55,10 @@ class DbAccessor:
         self._worker: Worker | None = None
 
     async def __aenter__(self) -> DbAccessor:
-        """Start the node, and return when it serves.
+        """Start the node and wait until it is serving.
 
-        Raises NotReady after `ready_seconds`, with the reasons and their remedies. Raises LibraryTooOld at once,
-        and Refused if the kernel lacks AIO.
+        Raises NotReady after `ready_seconds`, with the reasons and their remedies. Fails immediately with
+        LibraryTooOld, or with Refused if the kernel lacks AIO support.
         """
         native.load()
         kernel_aio.require()
@@ -77,9 +77,9 @@ class DbAccessor:
         sqlite_version.record(self._state_dir)
         self._worker = Worker(self._state_dir, self._version)
         self._task = asyncio.create_task(self._run(self._worker))
-        self._task.add_done_callback(self._ended)
+        self._task.add_done_callback(self._on_worker_done)
         try:
-            await self._until_ready(self._worker)
+            await self._wait_until_ready(self._worker)
         except BaseException:
             await self._stop()
             raise
@@ -94,15 +94,15 @@ class DbAccessor:
                 await stack.enter_async_context(
                     socket_server.serving(self._state_dir, status_socket.FILE_NAME, self._send_status)
                 )
-            except OSError as error:  # A full disk must not keep the node from starting.
+            except OSError as error:  # A full disk must not prevent the node from starting.
                 log.warning("`dbaccessor status` will not work for %s: %s", self._state_dir, error)
             await worker.run()
 
     async def _send_status(self, caller: Caller) -> None:
         caller.reply(self.describe())
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
-        """If the node's worker has failed, cancel the `async with` block, which must not go on without the node."""
+    def _on_worker_done(self, task: asyncio.Task[None]) -> None:
+        """Cancel the `async with` block if the worker has failed, because the block cannot continue without a node."""
         if task.cancelled() or (error := task.exception()) is None:
             return
         self._failure = errors.unwrap_group(error)
@@ -117,7 +117,7 @@ class DbAccessor:
         If the caller is cancelled meanwhile, the stop still completes, and CancelledError is raised afterwards.
         """
         self._stopping = True
-        stopping = asyncio.create_task(self._give_up())
+        stopping = asyncio.create_task(self._shut_down())
         cancelled: asyncio.CancelledError | None = None
         while not stopping.done():
             try:
@@ -132,7 +132,7 @@ class DbAccessor:
         if cancelled is not None:
             raise cancelled
 
-    async def _give_up(self) -> None:
+    async def _shut_down(self) -> None:
         """Stop the node, and unlock the state directory once the worker has ended."""
         with self._lock:
             try:
@@ -152,12 +152,13 @@ class DbAccessor:
     ) -> tuple[Patch, ...]:
         """Create a database if necessary, and apply the missing patches.
 
-        Idempotent; call this at every start on every controller. Return the patches that wait until all controllers run
-        a newer version (`dbaccessor.schema`). Raises ValueError unless the patches are numbered 1, 2, 3 and so on.
+        Idempotent; call this on every controller at every startup. Return the patches that are postponed until all
+        controllers run a newer version (`dbaccessor.schema`). Raises ValueError unless the patches are numbered 1, 2, 3
+        and so on.
         """
-        waiting = await self._running.databases.create(name, patches, deadline_seconds=deadline_seconds)
-        self.database(name).waiting_patches = {patch.number: patch.name for patch in waiting}
-        return waiting
+        postponed = await self._running.databases.create(name, patches, deadline_seconds=deadline_seconds)
+        self.database(name).waiting_patches = {patch.number: patch.name for patch in postponed}
+        return postponed
 
     async def delete_database(self, name: str, *, deadline_seconds: float = 30) -> None:
         """Delete a database and its content. Idempotent. Raises Refused for "controller"."""
@@ -170,18 +171,18 @@ class DbAccessor:
     async def backup(
         self, file: str | os.PathLike[str], databases: Sequence[str] | None = None, *, deadline_seconds: float = 10
     ) -> Manifest:
-        """Write these databases (None for all) into `file`, as they are at one moment. Return the file's manifest.
+        """Write a consistent backup of `databases` (None for all) to `file`, and return its manifest.
 
-        docs/how-to/backup.md describes the file. An earlier file is replaced only when the new one is complete and
-        checked. The deadline applies only to listing the databases, not to copying them. Raises Refused for an unknown
-        database, NotReady without a leader, OSError and `dbaccessor.backup.archive.BadArchive`.
+        docs/how-to/backup.md describes the format. An existing file is only replaced once the new one is complete and
+        verified. The deadline applies only to listing the databases, not to copying them. Raises Refused for an unknown
+        database, NotReady if there is no leader, OSError and `dbaccessor.backup.archive.BadArchive`.
         """
-        listed = await self.databases(deadline_seconds=deadline_seconds)
-        named = (databases,) if isinstance(databases, str) else databases  # Do not split a single name into letters.
-        wanted = listed if named is None else tuple(dict.fromkeys(named))
-        if missing := sorted(set(wanted) - set(listed)):
+        existing = await self.databases(deadline_seconds=deadline_seconds)
+        names = (databases,) if isinstance(databases, str) else databases  # Do not split a single name into letters.
+        selected = existing if names is None else tuple(dict.fromkeys(names))
+        if missing := sorted(set(selected) - set(existing)):
             raise errors.Refused(f"there is no database {missing[0]}")
-        parts = self._running.backup(wanted, listed, str(self._version), native.load().version)
+        parts = self._running.backup(selected, existing, str(self._version), native.load().version)
         async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", parts)):
             return await backup.to_file(Path(file), parts)
 
@@ -193,7 +194,7 @@ class DbAccessor:
         return self._running.metrics.text(msgspec.structs.replace(self.describe(), version=str(self._version)))
 
     async def leave(self) -> None:
-        """Remove this node from the cluster for good, before you remove its machine. Idempotent. Raises NotReady.
+        """Remove this node from the cluster permanently, before you remove its machine. Idempotent. Raises NotReady.
 
         Afterwards, list this controller under `departed` in the controller.conf of the other controllers.
         """
@@ -202,10 +203,10 @@ class DbAccessor:
             raise errors.NotReady(f"this node cannot leave the cluster: {outcome.reason}")
 
     async def rebuild(self, *, force: bool = False) -> str:
-        """Make this node the only member, and return what was done. Call this only if the quorum is lost for good.
+        """Make this node the only member, and return a description of what was done.
 
-        With `force` you confirm that the nodes that do not answer are off. Raises Refused, with the reason and the
-        remedy. See docs/how-to/recover.md.
+        Call this only if the quorum is permanently lost. Pass `force` to confirm that the unreachable nodes are shut
+        down. Raises Refused, with the reason and the remedy. See docs/how-to/recover.md.
         """
         outcome = await self._running.commands.rebuild(force)
         if not outcome.done:
@@ -213,7 +214,10 @@ class DbAccessor:
         return outcome.reason
 
     async def transfer_leadership(self) -> None:
-        """If this node leads, let another voter lead, if one can. Raises DbAccessorError and OSError."""
+        """If this node is the leader, transfer leadership to another voter if possible.
+
+        Raises DbAccessorError and OSError.
+        """
         cluster = self.describe().cluster
         if cluster is not None and any(member.here and member.leader for member in cluster.members):
             await self._running.commands.transfer_leadership()
@@ -225,7 +229,7 @@ class DbAccessor:
         return dict(msgspec.to_builtins(self.describe()))
 
     def describe(self) -> Status:
-        """Return what `status` returns, as a typed object."""
+        """Return the same information as `status`, as a typed object."""
         library = native.load()
         return msgspec.structs.replace(
             self._running.status(),
@@ -246,16 +250,16 @@ class DbAccessor:
             raise errors.NotReady("the accessor has not been started: use `async with`")
         return self._worker
 
-    async def _until_ready(self, worker: Worker) -> None:
+    async def _wait_until_ready(self, worker: Worker) -> None:
         deadline = asyncio.get_running_loop().time() + self._ready_seconds
         while (status := worker.status()).state != "serving":
             if retry.left(deadline) <= 0:
-                raise errors.NotReady(f"not ready after {self._ready_seconds:g} s: {_reasons(status)}")
+                raise errors.NotReady(f"not ready after {self._ready_seconds:g} s: {_describe_waits(status)}")
             await asyncio.sleep(_POLL_SECONDS)
 
 
-def _reasons(status: Status) -> str:
-    """Return why a node does not serve. List everything it waits for, because the main reason may not be the cause."""
+def _describe_waits(status: Status) -> str:
+    """Explain why a node is not serving. Every wait is listed, because the main reason may not be the root cause."""
     waits = [f"{w.reason} ({w.remedy})" if w.remedy else w.reason for w in status.waits]
-    told = any(w.reason == status.reason for w in status.waits)
-    return "; ".join(waits if told else [status.reason, *waits])
+    includes_reason = any(w.reason == status.reason for w in status.waits)
+    return "; ".join(waits if includes_reason else [status.reason, *waits])

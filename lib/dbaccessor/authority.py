@@ -36,7 +36,7 @@ class NotDone(Exception):
 
 
 class Stored(msgspec.Struct, frozen=True, kw_only=True):
-    """The content of the file: the authority that signs, and the authorities that members trust or consider retired."""
+    """The contents of the file: the signing authority, and the lists of trusted and retired authorities."""
 
     key: str
     certificate: str
@@ -76,28 +76,28 @@ def sign_client(directory: str | os.PathLike[str], folder: str | os.PathLike[str
 
 def rotate(directory: str | os.PathLike[str]) -> None:
     directory = Path(directory)
-    kept = _load(directory)
-    new = signing.succeed(kept.authority, _now(), _MAX_AUTHORITIES)
-    trusted = (new.certificate, *kept.trusted)[:_MAX_AUTHORITIES]
+    stored = _load(directory)
+    new = signing.succeed(stored.authority, _now(), _MAX_AUTHORITIES)
+    trusted = (new.certificate, *stored.trusted)[:_MAX_AUTHORITIES]
     signer = {"key": new.key, "certificate": new.certificate, "chain": new.chain}
-    _save(directory, msgspec.structs.replace(kept, trusted=trusted, **signer))
+    _save(directory, msgspec.structs.replace(stored, trusted=trusted, **signer))
 
 
 def retire(directory: str | os.PathLike[str]) -> None:
     directory = Path(directory)
-    kept = _load(directory)
-    retired = (*(c for c in kept.trusted if c != kept.certificate), *kept.retired)[:_MAX_AUTHORITIES]
-    _save(directory, msgspec.structs.replace(kept, trusted=(kept.certificate,), retired=retired))
+    stored = _load(directory)
+    retired = (*(c for c in stored.trusted if c != stored.certificate), *stored.retired)[:_MAX_AUTHORITIES]
+    _save(directory, msgspec.structs.replace(stored, trusted=(stored.certificate,), retired=retired))
 
 
-def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
-    for each in (folder.parent, folder):  # mkdir applies the mode only to the last part of a path.
-        each.mkdir(mode=0o700, parents=True, exist_ok=True)
+def _issue(stored: Stored, controller_id: str, folder: Path) -> datetime.datetime:
+    for directory in (folder.parent, folder):  # mkdir applies the mode only to the last part of a path.
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     key_file = folder / cert_files.KEY
     now = _now()
     try:
         key = pem.clean(reader.read(key_file)) if key_file.exists() else signing.new_key()
-        leaf = signing.sign(kept.authority, signing.request(key), controller_id, now)
+        leaf = signing.sign(stored.authority, signing.request(key), controller_id, now)
     except signing.BadClock as error:
         raise NotDone(str(error)) from error
     except (ValueError, TypeError) as error:  # Also BadRequest. Omit the error's text: it may quote the key.
@@ -105,9 +105,9 @@ def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
     contents = {
         cert_files.KEY: key.encode(),
         # Replace the authorities before the certificate: nodes refuse a certificate whose authority they do not trust.
-        cert_files.CA: "".join(kept.trusted).encode(),
-        cert_files.RETIRED: "".join(kept.retired).encode(),
-        cert_files.CERTIFICATE: "".join((leaf, *kept.chain)).encode(),
+        cert_files.CA: "".join(stored.trusted).encode(),
+        cert_files.RETIRED: "".join(stored.retired).encode(),
+        cert_files.CERTIFICATE: "".join((leaf, *stored.chain)).encode(),
     }
     try:
         cert_files.check(contents, controller_id or None).at(now)
@@ -119,27 +119,27 @@ def _issue(kept: Stored, controller_id: str, folder: Path) -> datetime.datetime:
 
 
 def _load(directory: Path) -> Stored:
-    """Read the authority from its folder, or from a copy of its file."""
+    """Read the authority from its directory, or from a copy of its file."""
     if pem.may_be_key(str(directory)):
         raise NotDone("specify the path of the authority's directory or file, not its contents")
     path = directory if directory.is_file() else directory / FILE_NAME
     try:
-        kept = decoding.from_json(reader.read(path), Stored)
+        stored = decoding.from_json(reader.read(path), Stored)
     except FileNotFoundError as error:
         raise NotDone(
             f"{directory} does not contain a certificate authority: create one with the `found` command"
         ) from error
     except (msgspec.DecodeError, reader.Unreadable) as error:
         raise NotDone(f"{path} is damaged: restore it") from error
-    if kept.schema > SCHEMA:
+    if stored.schema > SCHEMA:
         raise NotDone(
-            f"{path} has schema {kept.schema}, but this version supports schema {SCHEMA}: use a newer version"
+            f"{path} has schema {stored.schema}, but this version supports schema {SCHEMA}: use a newer version"
         )
-    return kept
+    return stored
 
 
-def _save(directory: Path, kept: Stored) -> None:
-    files.replace(directory / FILE_NAME, msgspec.json.encode(kept))
+def _save(directory: Path, stored: Stored) -> None:
+    files.replace(directory / FILE_NAME, msgspec.json.encode(stored))
 
 
 def _now() -> datetime.datetime:
@@ -168,16 +168,16 @@ def _execute(options: argparse.Namespace) -> str:
                 " member certificates"
             )
         case "sign":
-            ends = sign(directory, options.controller_id, options.state_dir)
-            where = options.state_dir / cert_files.DIRECTORY
+            expiry = sign(directory, options.controller_id, options.state_dir)
+            tls_dir = options.state_dir / cert_files.DIRECTORY
             return (
-                f"{where} is valid for controller {options.controller_id} until {ends:%Y-%m-%d}: sign again before"
+                f"{tls_dir} is valid for controller {options.controller_id} until {expiry:%Y-%m-%d}: sign again before"
                 " that date"
             )
         case "client":
-            ends = sign_client(directory, options.folder)
+            expiry = sign_client(directory, options.folder)
             return (
-                f"{options.folder} is valid for an external client until {ends:%Y-%m-%d}: sign again before that date"
+                f"{options.folder} is valid for an external client until {expiry:%Y-%m-%d}: sign again before that date"
             )
         case "rotate":
             rotate(directory)
@@ -194,17 +194,17 @@ def _execute(options: argparse.Namespace) -> str:
 
 def _parser() -> argparse.ArgumentParser:
     assert __doc__ is not None
-    head, _, more = __doc__.partition("\n\n")
+    head, _, epilog = __doc__.partition("\n\n")
     parser = argparse.ArgumentParser(
         prog="python -m dbaccessor.authority",
         description=head.partition(":")[0] + ".",
-        epilog=more,
+        epilog=epilog,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
-    def add(name: str, what: str) -> argparse.ArgumentParser:
-        command = commands.add_parser(name, help=what, description=what)
+    def add(name: str, summary: str) -> argparse.ArgumentParser:
+        command = commands.add_parser(name, help=summary, description=summary)
         command.add_argument(
             "dir", type=Path, metavar="DIR", help="the authority's directory, kept on a single secure machine"
         )

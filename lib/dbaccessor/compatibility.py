@@ -1,6 +1,6 @@
 """Keeps the import paths of earlier releases working, for both `dbaccessor` and `controller`.
 
-A path belongs in the table if a release showed it, stored it in a pickle, or runs it with `python -m`.
+A path belongs in the table if a release documented it, stored it in a pickle, or runs it with `python -m`.
 tests/unit/test_released_api.py checks the table against each release's manual and site.
 """
 
@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 
-# A released module, and the modules that have its names today. A package that only held other modules has none.
+# Maps each released module to the modules that now define its names. A package that only held modules maps to none.
 MOVED: dict[str, tuple[str, ...]] = {
     "controller.models": (),
     "controller.models.model": ("controller.domain.models.model",),
@@ -42,7 +42,7 @@ MOVED: dict[str, tuple[str, ...]] = {
 
 
 def install() -> None:
-    """Put the importer first, because an upgrade can leave a moved folder behind, with only its `__pycache__`."""
+    """Install the importer ahead of the others, because an upgrade can leave a moved package's `__pycache__` behind."""
     if not any(isinstance(finder, _Importer) for finder in sys.meta_path):
         sys.meta_path.insert(0, _Importer())
 
@@ -70,12 +70,12 @@ class _Importer:
     def exec_module(self, module: ModuleType) -> None:
         namespace = vars(module)
         namespace["__getattr__"] = functools.partial(moved_module, module.__name__)
-        for home in MOVED[module.__name__]:
-            for name, value in vars(importlib.import_module(home)).items():
+        for new_module in MOVED[module.__name__]:
+            for name, value in vars(importlib.import_module(new_module)).items():
                 if not name.startswith("__") and not isinstance(value, ModuleType):
                     namespace[name] = value
 
     def get_code(self, name: str) -> CodeType:
         """Return the code for `python -m`. During a refresh, the old controllerd runs the new files that way."""
-        (home,) = MOVED[name]
-        return compile(f"import runpy; runpy.run_module({home!r}, run_name='__main__')", name, "exec")
+        (new_module,) = MOVED[name]
+        return compile(f"import runpy; runpy.run_module({new_module!r}, run_name='__main__')", name, "exec")

@@ -1,7 +1,7 @@
-"""Parses and checks controller.conf, and returns a frozen ControllerConf.
+"""Parses and validates controller.conf, and returns a frozen ControllerConf.
 
-This module defines the file's format (see `docs/explanation/controller-ha.md`). The charm and the worker of dbaccessor
-both read this file with `parse`, so they always understand it in the same way.
+This module defines the file's format (see `docs/explanation/controller-ha.md`). The charm and the dbaccessor worker
+both read the file with `parse`, so they always interpret it in the same way.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ SCHEMA = 1
 
 LEASE_DEFAULT_SECONDS: Final = 5
 MAX_VALUE_KEY: Final = "max-value-mib"
-# The range of `max-value-mib`: from the largest request, so that every parameter fits, to SQLite's own limit of 1 GB.
+# The range of `max-value-mib`: from the maximum request size, so that any parameter fits, to SQLite's limit of 1 GB.
 MIN_VALUE_MIB: Final = 64
 MAX_VALUE_MIB: Final = 954
 # Juju's name for the space with all subnets that belong to no other space.
@@ -49,7 +49,7 @@ class ManagementSpace(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class MetricsEndpoint(msgspec.Struct, frozen=True):
-    """Where this controller serves its metrics over HTTP, to every caller that can connect.
+    """Where this controller serves its metrics over HTTP, without authentication.
 
     `parse` does not check the addresses or the port: a mistake in them would make the whole file invalid, and the
     database would not get its new configuration.
@@ -60,7 +60,7 @@ class MetricsEndpoint(msgspec.Struct, frozen=True):
 
 
 class Change(msgspec.Struct, frozen=True):
-    """What the latest command has done to one member, in the epoch with the number `epoch`."""
+    """The latest membership command's effect on one member. `epoch` is the number of the epoch in which it ran."""
 
     number: int
     address: str
@@ -69,7 +69,7 @@ class Change(msgspec.Struct, frozen=True):
 
     @property
     def rank(self) -> tuple[int, int, bool, str]:
-        """Of two changes to one member, the one of higher rank counts."""
+        """The sort key for changes to one member. The change with the higher rank wins."""
         return self.number, self.epoch, self.removed, self.address
 
 
@@ -81,7 +81,7 @@ class Changes(msgspec.Struct, frozen=True, rename="kebab"):
 
     @classmethod
     def of_cluster(cls, cluster_id: str, told: Iterable[Changes]) -> Changes:
-        """Return the latest change to each member. Changes in other clusters do not count."""
+        """Merge the changes in `told`, keeping the latest for each member. Changes from other clusters are ignored."""
         pairs = (pair for changes in told if changes.cluster_id == cluster_id for pair in changes.members.items())
         return cls(cluster_id, dict(sorted(pairs, key=lambda pair: (pair[0], pair[1].rank))))
 
@@ -95,12 +95,12 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `db_bind_addresses` maps controller ids to addresses (`dbaccessor.support.text.host_port`). `dqlite_port` applies
       to those without a port. The charm's file has only IP addresses without a port.
     - `listen` is the address to listen on, if that is not this controller's own.
-    - `db_voters`, `db_epoch`, `db_last_index` and `db_last_term` are advisory keys: they can only forbid a node to
-      start or to become the single member. They contain the newest report that any member gave to its charm: the voters
-      and the epoch of the cluster, and the end of the reporting member's log (0: unknown). See
+    - `db_voters`, `db_epoch`, `db_last_index` and `db_last_term` are advisory keys: they can only prevent a node from
+      starting or from becoming the only member. They contain the latest report that any member gave its charm: the
+      cluster's voters and epoch, and the end of the reporting member's log (0 if unknown). See
       `docs/contribute/decisions.md`.
-    - `generation` rises when one of the values in `covered()` changes. It stays the same when only other keys change:
-      the advisory keys, `leaving`, `removed`, `pending_units`, `units`, and the keys of this controller alone
+    - `generation` increases when one of the values in `covered()` changes. It stays the same when only other keys
+      change: the advisory keys, `leaving`, `removed`, `pending_units`, `units`, and the per-controller keys
       (`controller_id`, the ports, the latency, `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`,
       `failure_domain`, `listen`, `max_value_mib`).
     - `provisional_address` is this controller's address while `db_bind_addresses` has none for it. The charm sets it
@@ -116,7 +116,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `changes` is None unless `dbaccessor.connect` or `serve` has written the file. The other keys include its effect.
     - `kept` are the members that stay listed although `members` omits them (`dbaccessor.state.member_list`).
     - `tls` is "required" or "off". It may be "off" only if every address belongs to this machine, so that no
-      unencrypted data leaves it. A name then counts only with its loopback addresses.
+      unencrypted data leaves it. Host names then resolve only to their loopback addresses.
     """
 
     controller_id: str
@@ -163,7 +163,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
         return self.mode.noun
 
     def has_rule(self, rule: Rule) -> bool:
-        """Return whether this rule holds for the member (`dbaccessor.modes`)."""
+        """Return whether the rule applies to this member (`dbaccessor.modes`)."""
         if self.changes is not None and rule in modes.RULES_OF_A_PARTIAL_LIST:
             return True
         return self.mode in modes.RULES[rule]
@@ -179,7 +179,10 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
     @property
     def max_value_mib(self) -> int | None:
-        """The longest value while this controller leads, None for the default. In `extra`, the charm preserves it."""
+        """The value size limit while this controller leads, or None for the default.
+
+        It is stored in `extra` so that the charm preserves it.
+        """
         return self.extra.get(MAX_VALUE_KEY)
 
     @property
@@ -200,7 +203,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
         )
 
 
-_KNOWN = {f.encode_name for f in msgspec.structs.fields(ControllerConf)} - {"extra"}
+_KNOWN_KEYS = {f.encode_name for f in msgspec.structs.fields(ControllerConf)} - {"extra"}
 
 
 def parse(text: str) -> ControllerConf:
@@ -214,12 +217,12 @@ def parse(text: str) -> ControllerConf:
         raise BadConf(
             f"schema {schema} is newer than schema {SCHEMA}, which this version supports: refresh this unit or program"
         )
-    known = {k: v for k, v in document.items() if k in _KNOWN}
-    extra = {k: v for k, v in document.items() if k not in _KNOWN}
-    if known.get("tls") is False:  # YAML reads `off` without quotes as False.
-        known["tls"] = "off"
+    fields = {k: v for k, v in document.items() if k in _KNOWN_KEYS}
+    extra = {k: v for k, v in document.items() if k not in _KNOWN_KEYS}
+    if fields.get("tls") is False:  # YAML reads `off` without quotes as False.
+        fields["tls"] = "off"
     try:
-        conf = decoding.convert({**known, "extra": extra}, ControllerConf)
+        conf = decoding.convert({**fields, "extra": extra}, ControllerConf)
     except msgspec.ValidationError as error:
         raise BadConf(str(error)) from error
     _check(conf)
@@ -227,7 +230,7 @@ def parse(text: str) -> ControllerConf:
 
 
 def successor_problem(old: ControllerConf | None, new: ControllerConf) -> str | None:
-    """Return a sentence that says why `new` must not replace `old`, None if it may."""
+    """Return why `new` must not replace `old`, or None if it may."""
     if old is None:
         return None
     if new.controller_id != old.controller_id:
@@ -240,7 +243,7 @@ def successor_problem(old: ControllerConf | None, new: ControllerConf) -> str | 
 
 
 class ConfReader:
-    """Reads one file. `conf` is its last good configuration, and `problem` says what is wrong with the file now.
+    """Reads one file. `conf` is its last valid configuration, and `problem` describes what is currently wrong with it.
 
     `floor` is the highest generation that this controller ever accepted. A file with a lower generation is refused.
     """
@@ -295,7 +298,7 @@ def written_conf(state_dir: str | os.PathLike[str]) -> ControllerConf | None:
 
 
 def space_problem(name: str) -> str | None:
-    """Return a sentence that says why a space cannot have this name, None if it can."""
+    """Return why this is not a valid space name, or None if it is valid."""
     if len(name) <= _MAX_SPACE_CHARACTERS and _SPACE.fullmatch(name):
         return None
     form = f"use up to {_MAX_SPACE_CHARACTERS} lowercase letters, digits and single hyphens"
@@ -312,7 +315,7 @@ def own_space_problem(name: str) -> str | None:
 
 
 def is_loopback(address: str) -> bool:
-    """Return whether this is an IP address without a port, and data that is sent to it never leaves the machine."""
+    """Return whether this is a loopback IP address without a port."""
     return host_port.HostPort(address).is_loopback
 
 
@@ -355,9 +358,9 @@ def _check(conf: ControllerConf) -> None:
         raise BadConf(f"{MAX_VALUE_KEY} must be a whole number between {MIN_VALUE_MIB} and {MAX_VALUE_MIB}")
     _check_addresses(conf)
     for key, ids in (("db-unresolved", conf.db_unresolved), ("departed", conf.departed)):
-        both = natural_order.sort(set(ids) & set(conf.db_bind_addresses))
-        if both:
-            raise BadConf(f"{conf.noun} {both[0]} is listed in both db-bind-addresses and {key}")
+        overlap = natural_order.sort(set(ids) & set(conf.db_bind_addresses))
+        if overlap:
+            raise BadConf(f"{conf.noun} {overlap[0]} is listed in both db-bind-addresses and {key}")
     if (space := conf.management_space) is None:
         return
     if problem := own_space_problem(space.name):
@@ -369,32 +372,32 @@ def _check(conf: ControllerConf) -> None:
             raise BadConf(f"management-space: {subnet!r} is not a valid subnet: {error}") from error
 
 
-def _is_value_limit(given: object) -> bool:
-    return isinstance(given, int) and MIN_VALUE_MIB <= given <= MAX_VALUE_MIB
+def _is_value_limit(value: object) -> bool:
+    return isinstance(value, int) and MIN_VALUE_MIB <= value <= MAX_VALUE_MIB
 
 
 def _check_addresses(conf: ControllerConf) -> None:
     owners: dict[tuple[str, int], str] = {}
     local = {} if conf.local_address is None else {conf.controller_id: conf.local_address}
     for controller_id, address in {**conf.db_bind_addresses, **local}.items():
-        place = _address(f"db-bind-addresses of {conf.noun} {controller_id}", address)
-        if conf.has_rule(Rule.IP_ADDRESSES_ONLY) and (place.is_name or place.port is not None):
+        endpoint = _parse_address(f"db-bind-addresses of {conf.noun} {controller_id}", address)
+        if conf.has_rule(Rule.IP_ADDRESSES_ONLY) and (endpoint.is_name or endpoint.port is not None):
             raise BadConf(f"db-bind-addresses: {address!r} of {conf.noun} {controller_id} is not an IP address")
-        owner = owners.setdefault((place.host, place.port or conf.dqlite_port), controller_id)
+        owner = owners.setdefault((endpoint.host, endpoint.port or conf.dqlite_port), controller_id)
         if owner != controller_id:
-            raise BadConf(f"db-bind-addresses: {conf.noun}s {owner} and {controller_id} both have {place}")
-        if conf.tls == "off" and place.is_remote:
+            raise BadConf(f"db-bind-addresses: {conf.noun}s {owner} and {controller_id} both have {endpoint}")
+        if conf.tls == "off" and endpoint.is_remote:
             raise BadConf(
                 f"tls is off, but {address} of {conf.noun} {controller_id} is not a loopback address: remove the tls"
                 " setting"
             )
-    if conf.listen is not None and _address("listen", conf.listen).is_remote and conf.tls == "off":
+    if conf.listen is not None and _parse_address("listen", conf.listen).is_remote and conf.tls == "off":
         raise BadConf(
             f"tls is off, but listen is {conf.listen}, which is not a loopback address: remove the tls setting"
         )
 
 
-def _address(key: str, text: str) -> host_port.HostPort:
+def _parse_address(key: str, text: str) -> host_port.HostPort:
     try:
         return host_port.parse(text)
     except host_port.BadAddress as error:

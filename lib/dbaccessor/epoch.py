@@ -1,4 +1,4 @@
-"""The epoch of a cluster, for all modules that store, send or show it."""
+"""Defines a cluster's epoch, for all modules that store, send or display it."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import msgspec
 
 
 class Epoch(msgspec.Struct, frozen=True):
-    """A number that rises with each forced reconfiguration, and a random tag to tell epochs of equal number apart.
+    """A number that increases with each forced reconfiguration, and a random tag to distinguish equal numbers.
 
-    The tag of the first epoch is the cluster's id. Each later tag is that id, a hyphen, and a random part. So every
-    version stores and passes on the id, also one that does not know of it.
+    The first epoch's tag is the cluster id. Each later tag is that id, a hyphen and a random suffix. Every version
+    therefore stores and propagates the id, even one that predates cluster ids.
     """
 
     number: int
@@ -21,7 +21,7 @@ class Epoch(msgspec.Struct, frozen=True):
 
     @property
     def has_new_id(self) -> bool:
-        """Return whether a version up to 0.3.0 began this epoch after another, and so gave the cluster a new id."""
+        """Return whether version 0.3.0 or earlier started this epoch after another, which changed the cluster id."""
         return self.number > 1 and self.tag == self.cluster_id
 
     def __str__(self) -> str:

@@ -1,4 +1,4 @@
-"""Defines the errors of this package, and translates the error codes of libdqlite and SQLite into these errors.
+"""Defines this package's exceptions, and translates libdqlite and SQLite error codes into them.
 
 The name of an error tells the caller what to do.
 """
@@ -21,11 +21,11 @@ class NotReady(DbAccessorError):
 
 
 class NotLeader(DbAccessorError):
-    """Nothing was done, because the node that received the request does not lead. Send it to the leader."""
+    """Nothing was done, because the node that received the request is not the leader. Send it to the leader."""
 
 
 class Indefinite(DbAccessorError):
-    """The request may have been carried out, because leadership or the connection was lost. Check before a retry."""
+    """The request may or may not have taken effect, as leadership or the connection was lost. Check before retrying."""
 
 
 class Refused(DbAccessorError):
@@ -33,11 +33,11 @@ class Refused(DbAccessorError):
 
 
 class NoDatabase(Refused):
-    """There is no database of this name."""
+    """There is no database with this name."""
 
 
 class ConstraintFailed(Refused):
-    """Nothing was done: a row would break a constraint, such as UNIQUE, NOT NULL, CHECK or a foreign key."""
+    """Nothing was done: a row would violate a constraint, such as UNIQUE, NOT NULL, CHECK or a foreign key."""
 
 
 class ChangesMissed(Refused):
@@ -45,20 +45,20 @@ class ChangesMissed(Refused):
 
 
 class Overloaded(Refused):
-    """Nothing was done: too many callers wait already, so another one would only wait in vain. Try again later."""
+    """Nothing was done: too many callers are already waiting for this one to be served in time. Try again later."""
 
 
 class LibraryTooOld(DbAccessorError):
     """libdqlite is missing, too old, or cannot be guarded in this process. The message names the remedy."""
 
 
-# The errors that say: nothing was done, and a later attempt may succeed. Catch them before Refused.
+# The errors that mean nothing was done and a retry may succeed. Catch them before Refused.
 LATER: Final = (NotReady, NotLeader, Overloaded)
 _ALL: Final = (*LATER, Indefinite, Refused, NoDatabase, ConstraintFailed, ChangesMissed, LibraryTooOld)
 
 
 def class_named(name: str, among: tuple[type[DbAccessorError], ...] = _ALL) -> type[DbAccessorError]:
-    """Return the class of an error that another process has reported by name. Any other name stands for Refused."""
+    """Return the class of an error that another process reported by name. An unknown name maps to Refused."""
     return next((kind for kind in among if kind.__name__ == name), Refused)
 
 
@@ -94,10 +94,11 @@ LEADERSHIP_LOST: Final = IOERR | 41 << 8
 
 # libdqlite sends one of these messages if the node loses its leadership during a query. "nonempty statement tail" can
 # also mean a query with several statements, but not here: `dbaccessor.sql.statements` never lets one through.
-_LOST_MEANWHILE = frozenset({"nonempty statement tail", "barrier error"})
+_LEADERSHIP_LOST_MESSAGES = frozenset({"nonempty statement tail", "barrier error"})
 
-# libdqlite 1.18.1 passes raft's code on if a leader that hands over refuses to append an entry. SQLite has the same
-# code for "out of memory", but then has that text. Here the text is left over from the statement's successful step.
+# libdqlite 1.18.1 passes raft's code through if a leader refuses to append an entry during a handover. SQLite uses the
+# same code for "out of memory", but then sends that message. Here the message is left over from the statement's
+# successful step.
 _RAFT_NOT_LEADER = 7
 _NO_SQLITE_ERROR = frozenset({"no more rows available", "not an error"})
 
@@ -120,7 +121,7 @@ _NO_TEMPORARY_FOLDER = (
     "the transaction was rolled back because SQLite has no directory for temporary files: set TMPDIR to a writable"
     " directory for all members and for this program"
 )
-# libdqlite has this one text for all of raft's I/O errors.
+# libdqlite uses this message for all raft I/O errors.
 _RAFT_FAILURE = "leader exec failed"
 _NOT_STORED = "the leader could not write its raft log, probably because its disk is full or faulty"
 _TOO_BIG = (
@@ -136,16 +137,15 @@ _NO_RETURNING = (
     " which bundles a newer libdqlite, or read the rows with a query"
 )
 
-# With these primary codes, SQLite says that it did not execute the statement. After any other code, the statement may
-# have been executed.
-_PLAIN = frozenset({0, 1, 2, 3, 4, 6, 7, 8, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26})
+# These primary codes mean that SQLite did not execute the statement. After any other code, it may have been executed.
+_NOT_EXECUTED_CODES = frozenset({0, 1, 2, 3, 4, 6, 7, 8, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26})
 # Dqlite's own codes for a request that it could not read.
 _PROTOCOL = range(1001, 1006)
 
 
 def is_plain(code: int) -> bool:
-    """Return whether this failure says that the statement or the request itself was wrong."""
-    return code in _PROTOCOL or code == RUNAWAY or code & 0xFF in _PLAIN
+    """Return whether the code means that the statement or request itself was invalid."""
+    return code in _PROTOCOL or code == RUNAWAY or code & 0xFF in _NOT_EXECUTED_CODES
 
 
 def spoils_connection(code: int) -> bool:
@@ -167,7 +167,7 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
         # NOT_FOUND: a change of leader closed the connection's database.
         # INTERRUPT: Dqlite cancelled the statement while it closed a connection. Even a BEGIN can get this error.
         return NotReady(message, code=code)
-    if code == ERROR and text in _LOST_MEANWHILE and not changes:
+    if code == ERROR and text in _LEADERSHIP_LOST_MESSAGES and not changes:
         return NotReady(message, code=code)
     if code in (TOO_LARGE, RUNAWAY):
         return Refused(_TOO_LARGE, code=TOO_LARGE)
@@ -196,7 +196,7 @@ _C_CODES = {1: "error", 2: "misuse of the library", 3: "out of memory"}
 def from_library(operation: str, code: int, text: str, *, passes: bool = False) -> DbAccessorError:
     """Translate a return code of libdqlite. `text` is the message of dqlite_node_errmsg ("": none).
 
-    `passes` is true if the cause may go away by itself, for example a full disk or an address in use.
+    Set `passes` if the cause may be transient, such as a full disk or an address in use.
     """
     reason = text or _C_CODES.get(code, "unknown error")
     message = f"{operation} failed: {reason} (code {code})"

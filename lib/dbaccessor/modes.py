@@ -1,7 +1,7 @@
 """The three modes in which a member runs, and the table of the safety rules that differ between them.
 
-Code asks `ControllerConf.has_rule`. It looks at `ControllerConf.mode` only to choose the words of a message.
-docs/contribute/member-internals.md shows the same table, and says what each rule does.
+Code should call `ControllerConf.has_rule`, and use `ControllerConf.mode` only to word messages.
+docs/contribute/member-internals.md has the same table, and explains each rule.
 """
 
 from __future__ import annotations
@@ -12,20 +12,20 @@ from typing import Final
 
 
 class Mode(enum.Enum):
-    """How a member is run. The writer of controller.conf determines it."""
+    """How a member is run. This depends on who writes controller.conf."""
 
     CHARM = "charm"  # The charm writes the file, and controllerd is the member.
     IN_PROCESS = "in-process"  # A program calls `ownconf.write`, and runs `DbAccessor`.
-    STANDALONE = "standalone"  # `dbaccessor.connect` or `serve` runs the member as a process of its own.
+    STANDALONE = "standalone"  # `dbaccessor.connect` or `serve` runs the member as a separate process.
 
     @property
     def noun(self) -> str:
-        """What a message calls a member. Code that does not know the mode says "member", which is true in all three."""
+        """The term for a member in messages. Code that does not know the mode uses "member", which always fits."""
         return "member" if self is Mode.STANDALONE else "controller"
 
 
 class Rule(enum.Enum):
-    """A rule that holds in some modes only."""
+    """A rule that applies only in some modes."""
 
     IP_ADDRESSES_ONLY = enum.auto()
     NAME_IDENTIFIES_CLUSTER = enum.auto()
@@ -43,25 +43,25 @@ class Rule(enum.Enum):
 
 
 RULES: Final[Mapping[Rule, tuple[Mode, ...]]] = {
-    # The charm draws the cluster's name at random, signs only its units' certificates, and keeps controller.conf on
-    # the disk that has the data.
+    # The charm generates a random cluster name, signs only its own units' certificates, and keeps controller.conf on
+    # the same disk as the data.
     Rule.IP_ADDRESSES_ONLY: (Mode.CHARM,),
     Rule.NAME_IDENTIFIES_CLUSTER: (Mode.CHARM,),
     Rule.CERTIFICATE_PERMITS_JOIN: (Mode.CHARM,),
     Rule.TRUST_EMPTY_MEMBERS: (Mode.CHARM,),
-    # Without Juju, people write each member's list. It may be outdated, or name the members of another cluster.
+    # Without Juju, each member's list is written by hand. It may be outdated, or list another cluster's members.
     Rule.FOLLOW_MOVED_MEMBERS: (Mode.IN_PROCESS, Mode.STANDALONE),
     Rule.AWAIT_NEW_MEMBERS: (Mode.IN_PROCESS, Mode.STANDALONE),
     Rule.REPORT_SPLIT: (Mode.IN_PROCESS, Mode.STANDALONE),
     Rule.TENTATIVE_RESTORE: (Mode.IN_PROCESS, Mode.STANDALONE),
     Rule.REFUSAL_BLOCKS_RECOVERY: (Mode.IN_PROCESS, Mode.STANDALONE),
-    # The argument `members` may omit ids, and the members that commands have added.
+    # The `members` argument may omit ids, and members that were added by commands.
     Rule.COUNT_UNLISTED_MEMBERS: (Mode.STANDALONE,),
     Rule.FORGET_UNLISTED_ADDRESSES: (Mode.STANDALONE,),
     Rule.TAKE_ID_FROM_LEADER: (Mode.STANDALONE,),
-    # A member outlives its program for a moment, so a new cluster can meet the last one at the same addresses.
+    # A member briefly outlives its program, so a new cluster can encounter the previous one at the same addresses.
     Rule.AVOID_STOPPING_MEMBERS: (Mode.STANDALONE,),
 }
 
-# `serve` on a unit's directory keeps the charm's mode. But its list comes from `members`, so these rules hold as well.
+# `serve` on a unit's directory keeps the charm's mode, but its list comes from `members`, so these rules also apply.
 RULES_OF_A_PARTIAL_LIST: Final = (Rule.COUNT_UNLISTED_MEMBERS, Rule.FORGET_UNLISTED_ADDRESSES)

@@ -1,6 +1,6 @@
-"""Writes `controller.conf` from the members that a program names.
+"""Writes `controller.conf` from a member list that a program supplies.
 
-A program that embeds the database calls `write` at each start, and whenever its members change.
+A program that embeds the database calls `write` at every startup, and whenever its members change.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from dbaccessor.state.store import Store
 from dbaccessor.support import files, natural_order
 from dbaccessor.support.text import reader, yaml_text
 
-_NOT_A_CLONE = "use this member's own directory or an empty one, never a copy of another member's"
-_SAME_NAME = "use the existing id and cluster name, or use another state directory"
-_LIST_IT = "add its address, or list it as departed"
-_LIST_MEMBER = (
+_CLONE_REMEDY = "use this member's own directory or an empty one, never a copy of another member's"
+_RENAME_REMEDY = "use the existing id and cluster name, or use another state directory"
+_MISSING_CONTROLLER_REMEDY = "add its address, or list it as departed"
+_MISSING_MEMBER_REMEDY = (
     "add its address to `members`, as {0}=ADDRESS if it has moved; only if it is permanently lost, list it in"
     " `departed` (--departed, DBACCESSOR_DEPARTED)"
 )
@@ -55,10 +55,10 @@ def write(
     - `addresses` has the address of each member by controller id, this controller included: a host name or an IP
       address, with `:PORT` if the member does not use `dqlite_port`.
     - `listen` is where this controller listens, if not on its own address: 0.0.0.0, or an address behind NAT.
-    - `departed` are the members that have left for good.
+    - `departed` are the members that have left permanently.
     - `cluster` is the cluster's name. All its members use this name.
-    - `found` lets this controller create the cluster, unless its state directory belongs to a cluster already. Without
-      `found`, a controller with an empty disk waits for the others and joins them.
+    - `found` allows this controller to bootstrap the cluster, unless its state directory already belongs to one.
+      Without `found`, a controller with an empty disk waits for the others and joins them.
     - `failure_domain` names this controller's zone or rack. The voters spread over the members' domains.
     - `max_value_mib` limits the length of a value (docs/reference/limits.md).
     - `changes`, `kept` and `forgotten` are only for `dbaccessor.connect` and `serve`.
@@ -76,27 +76,27 @@ def write(
     old = _read(path)
     members = store.members()
     identity = store.identity()
-    given = member_list.MemberList(
+    requested = member_list.MemberList(
         addresses=dict(addresses),
         departed=frozenset(departed),
         changes=changes,
         kept=frozenset(kept),
         forgotten=frozenset(forgotten),
     )
-    listed = member_list.decide(given, member_list.Stored(old, members, identity))
+    effective = member_list.decide(requested, member_list.Stored(old, members, identity))
     # Without `found`, any member's id will do, because this id matters only for the bootstrap.
     any_member = old.bootstrap_controller if old else min(addresses, default="")
     if old is not None:
         may_rename = changes is not None and store.is_blank()
-        is_other = old.controller_id != controller_id
-        if (is_other or old.cluster_uuid != cluster) and not may_rename:
+        is_other_controller = old.controller_id != controller_id
+        if (is_other_controller or old.cluster_uuid != cluster) and not may_rename:
             raise BadConf(
                 f"{path} is for {mode.noun} {old.controller_id} of cluster {old.cluster_uuid}, not for {mode.noun}"
-                f" {controller_id} of cluster {cluster}: {_NOT_A_CLONE if is_other else _SAME_NAME}"
+                f" {controller_id} of cluster {cluster}: {_CLONE_REMEDY if is_other_controller else _RENAME_REMEDY}"
             )
-        if lost := natural_order.sort(listed.missing):
-            remedy = _LIST_IT if changes is None else _LIST_MEMBER.format(lost[0])
-            raise BadConf(f"{path} still lists {mode.noun} {lost[0]}: {remedy}")
+        if missing := natural_order.sort(effective.missing):
+            remedy = _MISSING_CONTROLLER_REMEDY if changes is None else _MISSING_MEMBER_REMEDY.format(missing[0])
+            raise BadConf(f"{path} still lists {mode.noun} {missing[0]}: {remedy}")
     elif identity is not None and identity.cluster_uuid != cluster:
         raise BadConf(
             f"{state_dir} contains the data of cluster {identity.cluster_uuid}, not {cluster}: use that cluster name,"
@@ -104,9 +104,9 @@ def write(
         )
     if not cluster:
         raise BadConf("the cluster has no name: set the same name on all its members")
-    if controller_id not in {*addresses, *listed.departed}:
+    if controller_id not in {*addresses, *effective.departed}:
         raise BadConf(f"{mode.noun} {controller_id} is not among the members: include its own address")
-    exists = (old is not None and old.bootstrapped) or identity is not None or cluster in members.held
+    cluster_exists = (old is not None and old.bootstrapped) or identity is not None or cluster in members.held
     extra = {**(old.extra if old else {}), conf.MAX_VALUE_KEY: max_value_mib}
     if max_value_mib is None:
         del extra[conf.MAX_VALUE_KEY]
@@ -115,10 +115,10 @@ def write(
         controller_id=controller_id,
         cluster_uuid=cluster,
         bootstrap_controller=controller_id if found else any_member,
-        bootstrapped=exists or not found,
-        db_bind_addresses=listed.addresses,
+        bootstrapped=cluster_exists or not found,
+        db_bind_addresses=effective.addresses,
         db_unresolved=(),
-        departed=tuple(sorted(listed.departed)),
+        departed=tuple(sorted(effective.departed)),
         tls=tls,
         dqlite_port=dqlite_port,
         network_latency_ms=network_latency_ms,
@@ -126,11 +126,11 @@ def write(
         listen=listen,
         extra=extra,
         changes=changes,
-        kept=tuple(sorted(listed.kept)) or None,
+        kept=tuple(sorted(effective.kept)) or None,
     )
     if old is None or new.covered() != old.covered() or old.generation < members.generation:
-        seen = max(members.generation, members.recorded, new.generation)
-        new = msgspec.structs.replace(new, generation=seen + 1)
+        highest_generation = max(members.generation, members.recorded, new.generation)
+        new = msgspec.structs.replace(new, generation=highest_generation + 1)
     text = render(new)
     if conf.parse(text) != new:
         raise BadConf(f"{path} would not contain the given values")
@@ -140,17 +140,18 @@ def write(
 
 
 def render(view: ControllerConf) -> str:
-    """Return the text for `view`. `dbaccessor.conf.parse` turns it into the same value again.
+    """Serialize `view`. `dbaccessor.conf.parse` converts the text back to the same value.
 
-    The file of `connect` and `serve` is JSON, so that their clients need not load PyYAML. Earlier versions read that
-    as YAML. For the few values on which the two disagree, such as 1e+20, the file is ordinary YAML.
+    For `connect` and `serve` the file is JSON, so that their clients need not load PyYAML. Earlier versions read it as
+    YAML. If it has one of the few values on which the two formats disagree, such as 1e+20, it is written as ordinary
+    YAML.
     """
-    known = {
+    fields = {
         key: value
         for key, value in msgspec.to_builtins(view).items()
         if key not in ("extra", "units", "removed", "pending-units") and value is not None
     }
-    document = {**known, **view.extra}
+    document = {**fields, **view.extra}
     text = yaml.safe_dump(document, sort_keys=False)
     if view.changes is not None:
         with contextlib.suppress(TypeError, ValueError):

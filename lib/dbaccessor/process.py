@@ -1,4 +1,4 @@
-"""Prepares a process for the node that runs inside it, and ends the process when the node has failed."""
+"""Tunes a process for the node that runs inside it, and exits the process when the node fails."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _YOUNG_OBJECTS = 10_000
 
 
 def prepare() -> None:
-    """Let other threads take the GIL within a millisecond, and exempt all present objects from garbage collection.
+    """Let other threads acquire the GIL within a millisecond, and exempt existing objects from garbage collection.
 
     The node's and the proxy's threads sometimes wait for the GIL. A full collection holds the GIL while it visits every
     object. With all the objects of controllerd, that can take longer than a heartbeat interval.
@@ -33,10 +33,10 @@ def prepare() -> None:
 
 @contextlib.contextmanager
 def ends_on_error() -> Iterator[None]:
-    """If the block raises an error, log it, and end this process at once with status 1.
+    """If the block raises an exception, log it and exit the process immediately with status 1.
 
-    Put this around the `async with DbAccessor(…)` of a service, so that its service manager starts it again. An
-    ordinary exit would wait for every thread, and a thread may be stuck for ever inside libdqlite.
+    Put this around a service's `async with DbAccessor(…)`, so that the service manager restarts it. A normal exit would
+    wait for every thread, and a thread may be stuck inside libdqlite forever.
     """
     try:
         yield

@@ -1,7 +1,7 @@
-"""The status document, the answer to `GET /status`: controllerd writes it, hactl and the charm read it.
+"""The status document that `GET /status` returns. controllerd writes it, and hactl and the charm read it.
 
-docs/reference/control-socket.md describes the keys. The writer can be older or newer than a reader. So a reader ignores
-unknown keys, and most keys may be missing.
+docs/reference/control-socket.md describes the keys. The writer may be older or newer than the reader, so readers ignore
+unknown keys, and most keys are optional.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ UNPATCHED = (
 )
 
 VOTERS = 3
-# The alert HAControllerDatabaseNearlyFull has the same threshold.
+# The HAControllerDatabaseNearlyFull alert uses the same threshold.
 NEARLY_FULL_PERCENT = 80
 
 Health = Literal["healthy", "degraded", "no-quorum", "down"]
-# Why a controller stops in order. "stop" is any other SIGTERM, which may be followed by a start or not.
+# The reason for a graceful shutdown. "stop" is any other SIGTERM, which may or may not be followed by a restart.
 Absence = Literal["restart", "hold", "stop"]
 Level = Literal["active", "waiting", "blocked"]
 
@@ -45,7 +45,7 @@ class Wait(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class Conf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """The controller.conf in force. If a newer file was refused, `problem` has the reason."""
+    """The active controller.conf. If a newer file was rejected, `problem` has the reason."""
 
     generation: int = 0  # 0: there was no readable controller.conf yet.
     problem: str | None = None
@@ -66,18 +66,18 @@ class Member(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     answers: bool = False
     here: bool = False
     failure_domain: str = ""
-    problem: str = ""  # Why the member cannot do its part, although it answers.
+    problem: str = ""  # Why the member is unhealthy even though it responds.
     unit: str = ""
     version: str = ""
-    lag: int | None = None  # How many log entries it lacks. None for a spare, and if the leader has not said.
+    lag: int | None = None  # How many log entries it lacks. None for a spare, or if the leader has not reported it.
     absence: str = ""  # The `Absence` that it announced before it stopped.
 
 
 class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """The cluster of this controller. `may_lose` is how many of the answering voters may fail at once."""
+    """This controller's cluster. `may_lose` is how many of the responding voters can fail at the same time."""
 
     uuid: str = ""
-    id: str = ""  # Tells clusters of the same name apart.
+    id: str = ""  # Distinguishes clusters with the same name.
     epoch: Epoch = Epoch(0, "")
     leader: str | None = None
     health: Health = "down"
@@ -94,13 +94,13 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
         return tuple(member.controller_id for member in self.members if not member.answers)
 
     def restart_problem(self) -> str | None:
-        """Return why this member must not restart now. In a cluster of one or two members, it always may."""
+        """Return why this member must not restart now, or None. With one or two members, it can always restart."""
         if len(self.members) <= 2:  # Any restart loses the quorum in such a cluster, so waiting would not help.
             return None
-        answering = sum(member.answers for member in self.members if member.role == "voter")
-        wanted = min(VOTERS, sum(member.answers for member in self.members))
-        if answering < wanted:
-            return f"{answering} of {wanted} voters"
+        responding = sum(member.answers for member in self.members if member.role == "voter")
+        required = min(VOTERS, sum(member.answers for member in self.members))
+        if responding < required:
+            return f"{responding} of {required} voters"
         return None if self.has_quorum_without_this_member else "the quorum would be lost"
 
     @property
@@ -111,9 +111,10 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class Workers(msgspec.Struct, frozen=True):
-    """How controllerd's workers fare. `ready`: they have opened their databases. `note` needs no action at once.
+    """The state of controllerd's workers. `ready` means that they have opened their databases.
 
-    `job_problem` and `provider_problem` degrade the cluster's health, but are no fault of this controller.
+    `note` needs no immediate action. `job_problem` and `provider_problem` degrade the cluster's health, but are not
+    caused by this controller.
     """
 
     ready: bool = True
@@ -124,7 +125,7 @@ class Workers(msgspec.Struct, frozen=True):
 
 
 class DatabaseSize(msgspec.Struct, frozen=True, rename="kebab"):
-    """How much of a database is in use, the size at which its writes fail, and how much its free pages take."""
+    """A database's size in use, the size at which its writes fail, and the size of its free pages."""
 
     name: str
     size_bytes: int
@@ -137,7 +138,7 @@ class DatabaseSize(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Handover(msgspec.Struct, frozen=True):
-    """How the handover of leadership and vote ended: "done", "kept-vote" (no member could take them) or "too-late"."""
+    """The outcome of handing over leadership and the vote: "done", "kept-vote" (no successor) or "too-late"."""
 
     result: str
     seconds: float
@@ -145,7 +146,7 @@ class Handover(msgspec.Struct, frozen=True):
 
 
 class LocalReads(msgspec.Struct, frozen=True):
-    """Whether queries run on this member's replica, and else why not. `lasting`: waiting does not change that."""
+    """Whether queries run on this member's replica, and if not, why. `lasting` means that waiting will not help."""
 
     on: bool
     reason: str = ""
@@ -165,7 +166,7 @@ class Headline(msgspec.Struct, frozen=True):
 
 
 class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """The whole document. `cluster` is None if this controller belongs to none."""
+    """The complete status document. `cluster` is None if this controller is not in a cluster."""
 
     schema: int = SCHEMA
     controller_id: str = ""
@@ -185,7 +186,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     log_frames: int | None = None
     disk_free_bytes: int | None = None
     nearly_full: Sequence[DatabaseSize] = []  # The fullest database comes first.
-    free_pages: Sequence[DatabaseSize] = []  # The database with the most comes first.
+    free_pages: Sequence[DatabaseSize] = []  # The database with the most free pages comes first.
     certificate_expiry: str | None = None
     conf: Conf = Conf()
     cluster: Cluster | None = None

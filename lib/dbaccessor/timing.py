@@ -1,4 +1,4 @@
-"""The durations of elections, handovers and leases, which follow from one setting: the network latency.
+"""Derives the timeouts for elections, handovers and leases from one setting, the network latency.
 
 Dqlite derives its heartbeat interval (1.5 latencies) and its election timeout (random, 15 to 30 latencies) from that
 setting. Our own durations are constant up to the default latency. Above it, those that `for_latency` sets grow in
@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from typing import Final
 
 LATENCY_DEFAULT_MS: Final = 60
-# A node may need several attempts, a second apart, to connect to its leader and answer it.
+# A node may need several attempts, a second apart, to connect to its leader and respond.
 _MUTE_SECONDS = 5.0
-# Before a member's data is replaced, that member counts as absent only after this much silence.
+# Before a member's data is replaced, the member is only considered absent after this much silence.
 ABSENT_SECONDS = 10.0
-# A member that has been silent for less than this may only be rebooting, so the charm advises no repair yet.
+# A member that has been silent for less than this may just be rebooting, so the charm does not suggest a repair yet.
 REBOOT_SECONDS = 60.0
 
 
@@ -26,15 +26,15 @@ class Timing:
     heartbeat_seconds: float
     election_seconds: float  # The longest election timeout.
     hold_seconds: float  # How long a fault must last before a voter is replaced, or a reconfiguration is forced.
-    lag_seconds: float  # A member that takes this long to store an entry does not count as sound.
-    stall_seconds: float  # A stand-by that stores nothing for this long is replaced. A snapshot has to fit into it.
-    mute_seconds: float  # If a stand-by's node answers no raft message for this long, raft has stopped in it.
+    lag_seconds: float  # A member that takes this long to store an entry is considered unhealthy.
+    stall_seconds: float  # A stand-by that stores nothing for this long is replaced. A snapshot must fit in it.
+    mute_seconds: float  # If a stand-by responds to no raft message for this long, its raft is considered stopped.
     refusing_seconds: float  # A node that refuses all of its leader's messages for this long is restarted.
     silence_seconds: float  # If a majority has heard nothing from the leader for this long, it elects another one.
     ask_seconds: float  # The timeout for asking a peer about its state, including the time to connect.
     reach_seconds: float  # The timeout for one TCP connect to another host.
     connect_seconds: float  # The timeout for opening a connection, including the handshake.
-    # The same under TLS. A busy controller has a queue of handshakes, and each caller that gives up makes it longer.
+    # The same with TLS. A busy controller queues handshakes, and each caller that gives up makes the queue longer.
     connect_tls_seconds: float
     join_seconds: float
     handover_seconds: float
@@ -46,29 +46,29 @@ class Timing:
 
 
 def stretch(latency_ms: int) -> float:
-    """Return the factor by which our own default durations are multiplied on a network of this latency."""
+    """Return the factor by which our default durations are scaled on a network with this latency."""
     return max(1.0, latency_ms / LATENCY_DEFAULT_MS)
 
 
 def for_latency(latency_ms: int = LATENCY_DEFAULT_MS) -> Timing:
-    """Return the table for a network that delivers a message within `latency_ms`, in one direction."""
+    """Return the durations for a network whose one-way latency is at most `latency_ms`."""
     latency = latency_ms / 1000
-    times = stretch(latency_ms)
+    factor = stretch(latency_ms)
     return Timing(
         heartbeat_seconds=1.5 * latency,
         election_seconds=30 * latency,
-        hold_seconds=2.5 * times,
-        lag_seconds=7.5 * times,
-        stall_seconds=60 * times,
-        mute_seconds=_MUTE_SECONDS * times,
-        refusing_seconds=20 * times,
+        hold_seconds=2.5 * factor,
+        lag_seconds=7.5 * factor,
+        stall_seconds=60 * factor,
+        mute_seconds=_MUTE_SECONDS * factor,
+        refusing_seconds=20 * factor,
         # Shorter than Dqlite's shortest election timeout (0.9 s) at the default latency, but longer at a low latency.
-        silence_seconds=0.72 * times,
-        # Connecting takes two latencies, TLS two more, and a question and its answer another two.
-        ask_seconds=0.48 * times,
-        reach_seconds=0.2 * times,
-        connect_seconds=0.6 * times,
-        connect_tls_seconds=2 * times,
-        join_seconds=15 * times,
-        handover_seconds=5 * times,
+        silence_seconds=0.72 * factor,
+        # Connecting takes two latencies, TLS two more, and a request and its response another two.
+        ask_seconds=0.48 * factor,
+        reach_seconds=0.2 * factor,
+        connect_seconds=0.6 * factor,
+        connect_tls_seconds=2 * factor,
+        join_seconds=15 * factor,
+        handover_seconds=5 * factor,
     )
