@@ -1,1 +1,1 @@
-"""Measures the database on this machine, and etcd beside it in the same run. Not shipped with the charm."""
+"""Benchmarks the database on this machine, and etcd in the same run for comparison. Not shipped with the charm."""

@@ -1,4 +1,4 @@
-"""scripts/bench: measure, print a table, write JSON. docs/contribute/benchmark.md says what is measured."""
+"""Runs the benchmarks for scripts/bench, prints a table and writes JSON. See docs/contribute/benchmark.md."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ app = typer.Typer(add_completion=False, pretty_exceptions_enable=False, rich_mar
 
 
 class Bench:
-    """Measures round after round. `values` has the results of all rounds, by the measure's name."""
+    """Runs the benchmarks in rounds. `values` has the results of all rounds, by measurement name."""
 
     def __init__(self, say: Callable[[str], None], rounds: int, seconds: float) -> None:
         self._say = say
@@ -46,38 +46,38 @@ class Bench:
         for _ in range(self._rounds):
             leader = cluster.leader()
             follower = (leader + 1) % 3
-            one = cluster.ask(leader, do="single", seconds=self._seconds)
-            self.note("single writer on the leader, per s", one["per_s"])
-            self.note("single writer on the leader, p50 ms", one["p50_ms"])
-            for where, n in (("the leader", leader), ("another voter", follower)):
+            write = cluster.ask(leader, do="single", seconds=self._seconds)
+            self.note("single writer on the leader, per s", write["per_s"])
+            self.note("single writer on the leader, p50 ms", write["p50_ms"])
+            for location, n in (("the leader", leader), ("another voter", follower)):
                 self.note("a fixed piece of work beside the reads, ms", pace.work_ms())
-                self._reads(cluster, n, where)
+                self._reads(cluster, n, location)
             for clients in (64, 256):
                 share = [clients // 3 + (n < clients % 3) for n in range(3)]
-                said = cluster.ask_all(
+                results = cluster.ask_all(
                     {n: {"do": "group", "clients": share[n], "seconds": self._seconds} for n in range(3)}
                 )
-                self.note(f"group commit, {clients} callers on three controllers, per s", _sum(said, "per_s"))
+                self.note(f"group commit, {clients} callers on three controllers, per s", _sum(results, "per_s"))
                 self.note(
                     f"group commit, {clients} callers on three controllers, worst p99 ms",
-                    max(s["p99_ms"] for s in said.values()),
+                    max(s["p99_ms"] for s in results.values()),
                 )
 
-    def _reads(self, cluster: Cluster, asked: int, where: str) -> None:
+    def _reads(self, cluster: Cluster, asked: int, location: str) -> None:
         for consistency in ("linearizable", "leader"):
             read = cluster.ask(asked, do="read", seconds=self._seconds, consistency=consistency)
-            self.note(f"{consistency} read on {where}, p50 ms", read["p50_ms"])
-            self.note(f"{consistency} read on {where}, p99 ms", read["p99_ms"])
+            self.note(f"{consistency} read on {location}, p50 ms", read["p50_ms"])
+            self.note(f"{consistency} read on {location}, p99 ms", read["p99_ms"])
 
     def tls(self, clear: Cluster, under_tls: Cluster) -> None:
-        """Measure the single writer in clear and under TLS in turn, because the machine's speed changes over time."""
+        """Measure the single writer alternately with and without TLS, because the machine's speed varies over time."""
         for number in range(2 * self._rounds):
             pair = [("in clear", clear), ("under TLS", under_tls)]
-            for word, cluster in pair if number % 2 else reversed(pair):
-                one = cluster.ask(cluster.leader(), do="single", seconds=self._seconds)
-                self.note(f"single writer {word}, per s", one["per_s"])
+            for label, cluster in pair if number % 2 else reversed(pair):
+                write = cluster.ask(cluster.leader(), do="single", seconds=self._seconds)
+                self.note(f"single writer {label}, per s", write["per_s"])
                 read = cluster.ask(cluster.leader(), do="read", seconds=self._seconds)
-                self.note(f"linearizable read {word}, p50 ms", read["p50_ms"])
+                self.note(f"linearizable read {label}, p50 ms", read["p50_ms"])
 
     def drivers(self) -> None:
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
@@ -100,21 +100,21 @@ class Bench:
 
     def failover(self, cluster: Cluster, rounds: int) -> None:
         """Kill or stop the leader while another member writes."""
-        for how, end in (("kill -9", cluster.kill), ("a planned stop", cluster.stop)):
+        for method, terminate in (("kill -9", cluster.kill), ("a planned stop", cluster.stop)):
             for _ in range(rounds):
                 leader = cluster.leader()
                 writer = (leader + 1) % 3
                 cluster.tell({writer: {"do": "gap", "seconds": 3}})
                 time.sleep(1)
-                end(leader)
-                self.note(f"failover by {how}, longest gap between two rows, ms", cluster.answer(writer)["gap_ms"])
+                terminate(leader)
+                self.note(f"failover by {method}, longest gap between two rows, ms", cluster.answer(writer)["gap_ms"])
                 cluster.start(leader)
                 cluster.settle(writer)
 
     def takeovers(self, cluster: Cluster, rounds: int) -> None:
-        """Measure how soon another member gets a lease after its holder has given it up, or was killed.
+        """Measure how soon another member acquires a lease after its holder releases it or is killed.
 
-        The lease has the default duration. In every second round, the killed holder also leads the database. All
+        The lease has the default duration. In every other round, the killed holder is also the database leader. All
         members read the same clock.
         """
         for number in range(rounds):
@@ -122,23 +122,26 @@ class Bench:
             holder = (other + 1) % 3
             cluster.ask(holder, do="hold")
             cluster.tell({other: {"do": "hold"}})
-            time.sleep(1)  # By then, the other member waits for the lease, as every possible successor does.
-            given_up = cluster.ask(holder, do="give_up")["at"]
-            taken = cluster.answer(other)["at"]
-            self.note("lease taken after it was given up, ms", round(1000 * (taken - given_up), 1))
+            time.sleep(1)  # Let the other member start waiting for the lease, as any potential successor would.
+            released_at = cluster.ask(holder, do="give_up")["at"]
+            acquired_at = cluster.answer(other)["at"]
+            self.note("lease taken after it was given up, ms", round(1000 * (acquired_at - released_at), 1))
             cluster.tell({holder: {"do": "hold"}})
             time.sleep(2.5)  # Before the kill, the holder renews the lease, as in normal operation.
-            whom = "the holder and leader" if cluster.leader(asked=other) == other else "the holder"
-            killed = time.monotonic()
+            victim = "the holder and leader" if cluster.leader(asked=other) == other else "the holder"
+            killed_at = time.monotonic()
             cluster.kill(other)
-            said = cluster.answer(holder)
-            self.note(f"lease of {said['seconds']:g} s taken after kill -9 of {whom}, s", round(said["at"] - killed, 3))
+            results = cluster.answer(holder)
+            self.note(
+                f"lease of {results['seconds']:g} s taken after kill -9 of {victim}, s",
+                round(results["at"] - killed_at, 3),
+            )
             cluster.start(other)
             cluster.settle(holder)
             cluster.ask(holder, do="give_up")
 
     def frozen(self, cluster: Cluster, seconds: float) -> None:
-        """Measure a writer before and while a voter is frozen, without the first two seconds of the fault."""
+        """Measure a writer before and while a voter is frozen, excluding the first two seconds of the fault."""
         leader = cluster.leader()
         normal = cluster.ask(leader, do="single", seconds=min(seconds, 5))
         victim = (leader + 1) % 3
@@ -151,11 +154,12 @@ class Bench:
         self.note("single writer, p50 ms before one peer is frozen", normal["p50_ms"])
         self.note("single writer, p50 ms while one peer is frozen", frozen["p50_ms"])
         cluster.settle(leader)
-        # Without the leader, no write commits until the thawed voter has caught up. That is not the time of a failover.
+        # If the leader were killed now, writes would wait for the resumed voter to catch up, which would distort the
+        # failover time.
         self.note("a thawed voter catches up, s", cluster.catch_up(leader))
 
     def cut_off(self) -> None:
-        """Measure a writer while a peer runs, but all its packets are dropped. Its connections report no error."""
+        """Measure a writer while all of a running peer's packets are dropped. Its connections report no error."""
         problem = cutoff.available()
         if problem is not None:
             self.skipped[promises.CUT_OFF] = problem
@@ -182,49 +186,49 @@ class Bench:
             self.skipped[f"etcd, {clients} clients"] = "--quick runs only one etcd load"
 
     def document(self, latency: str) -> dict[str, Any]:
-        compared = {}
+        ratios = {}
         for ours, theirs in (("64", "500"), ("256", "1000")):
-            mine = self._named(f"group commit, {ours} callers", "per s")
-            other = self._named(f"etcd puts, {theirs} clients", "per s")
-            if mine and other:
-                compared[f"group commit at {ours} / etcd's puts by {theirs} clients"] = ratio(mine, other)
+            our_rates = self._find_values(f"group commit, {ours} callers", "per s")
+            etcd_rates = self._find_values(f"etcd puts, {theirs} clients", "per s")
+            if our_rates and etcd_rates:
+                ratios[f"group commit at {ours} / etcd's puts by {theirs} clients"] = ratio(our_rates, etcd_rates)
         clear, under_tls = (
-            self._named("single writer in clear", "per s"),
-            self._named("single writer under TLS", "per s"),
+            self._find_values("single writer in clear", "per s"),
+            self._find_values("single writer under TLS", "per s"),
         )
         if clear and under_tls:
-            compared["single writer, under TLS / in clear"] = ratio(under_tls, clear)
+            ratios["single writer, under TLS / in clear"] = ratio(under_tls, clear)
         for percentile in ("p50", "p99"):
-            read = self._named(f"linearizable read on the leader, {percentile}")
-            unconfirmed = self._named(f"leader read on the leader, {percentile}")
+            read = self._find_values(f"linearizable read on the leader, {percentile}")
+            unconfirmed = self._find_values(f"leader read on the leader, {percentile}")
             if read and unconfirmed:
-                compared[f"read on the leader, {percentile}, linearizable / unconfirmed"] = ratio(read, unconfirmed)
-        read = self._named("linearizable read on the leader, p99")
-        work = self._named("a fixed piece of work")
+                ratios[f"read on the leader, {percentile}, linearizable / unconfirmed"] = ratio(read, unconfirmed)
+        read = self._find_values("linearizable read on the leader, p99")
+        work = self._find_values("a fixed piece of work")
         if read and work:
-            compared["linearizable read on the leader, p99 / a fixed piece of work"] = ratio(read, work)
-        for whom, writer in (("frozen", "single writer"), ("cut off", "a writer outside")):
+            ratios["linearizable read on the leader, p99 / a fixed piece of work"] = ratio(read, work)
+        for victim, writer in (("frozen", "single writer"), ("cut off", "a writer outside")):
             before, during = (
-                self._named(f"{writer}, p50 ms {when} one peer is {whom}") for when in ("before", "while")
+                self._find_values(f"{writer}, p50 ms {when} one peer is {victim}") for when in ("before", "while")
             )
             if before and during:
-                compared[f"one {whom} peer, p50 while / before"] = ratio(during, before)
-        compared |= busy_program.ratios(self.values) | application.ratios(self.values, self._round_trips_ms)
+                ratios[f"one {victim} peer, p50 while / before"] = ratio(during, before)
+        ratios |= busy_program.ratios(self.values) | application.ratios(self.values, self._round_trips_ms)
         return {
             "schema": 1,
             "machine": {"cpus": os.cpu_count(), "python": platform.python_version(), "kernel": platform.release()},
             "load-average-at-start": latency,
             "measures": {name: {**spread(values), "rounds": values} for name, values in self.values.items()},
-            "ratios": {**compared, **comparison.ratios(self.values), **growth.ratios(self.values)},
+            "ratios": {**ratios, **comparison.ratios(self.values), **growth.ratios(self.values)},
             "skipped": self.skipped,
         }
 
-    def _named(self, start: str, end: str = "") -> list[float]:
+    def _find_values(self, start: str, end: str = "") -> list[float]:
         return next((v for name, v in self.values.items() if name.startswith(start) and name.endswith(end)), [])
 
 
-def _sum(said: Mapping[int, Mapping[str, Any]], key: str) -> float:
-    return round(sum(float(answer[key]) for answer in said.values()), 1)
+def _sum(results: Mapping[int, Mapping[str, Any]], key: str) -> float:
+    return round(sum(float(answer[key]) for answer in results.values()), 1)
 
 
 @app.command()
@@ -279,14 +283,14 @@ def main(
         problem = ""
     except BenchError as error:
         problem = str(error)
-    # After a failure, the values that were measured before it are still valid.
+    # After a failure, the values measured so far are still valid.
     document = bench.document(load)
-    judged = promises.GROWTH_PROMISES if only_growth else () if only_scale or only_drivers else promises.PROMISES
-    judged = (promises.BUSY_PROMISE,) if only_busy else judged
-    verdicts = promises.judge({**document["measures"], **document["ratios"]}, document["skipped"], judged)
+    applicable = promises.GROWTH_PROMISES if only_growth else () if only_scale or only_drivers else promises.PROMISES
+    applicable = (promises.BUSY_PROMISE,) if only_busy else applicable
+    verdicts = promises.judge({**document["measures"], **document["ratios"]}, document["skipped"], applicable)
     document["promises"] = [verdict.record() for verdict in verdicts]
     content = (json.dumps(document, indent=2) + "\n").encode()
-    written = json_file is None or result_file.save(console, json_file, content)
+    is_saved = json_file is None or result_file.save(console, json_file, content)
     console.print()
     if only_drivers:
         console.print(bench.markdown(), markup=False, soft_wrap=True)
@@ -298,7 +302,7 @@ def main(
         console.print(line, markup=False)
     if problem:
         console.print(f"bench: {problem}")
-    if problem or not written or (check and any(verdict.failed for verdict in verdicts)):
+    if problem or not is_saved or (check and any(verdict.failed for verdict in verdicts)):
         raise typer.Exit(1)
 
 

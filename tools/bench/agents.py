@@ -1,9 +1,9 @@
-"""Measures how soon thousands of agents are connected again after a fault, and get a changed list of addresses.
+"""Measures how quickly thousands of agents reconnect after a fault, and receive a changed address list.
 
-The agents are the product's own, and run in a few processes. `python -m bench.agents FOLDER` is one of these processes:
-it runs an agent for each folder with an agent.conf. It answers each line of its input. For an empty line, it returns
-how many agents are connected to each controller. For "writes", it returns how often they have written a list to their
-files. For an address, it returns how many agents know this address.
+The agents are the real ones, spread over a few processes. `python -m bench.agents FOLDER` is one such process: it runs
+an agent for each directory with an agent.conf, and responds to each line of input. For an empty line, it prints how
+many agents are connected to each controller. For "writes", it prints how many times they have written a list to their
+files. For an address, it prints how many agents know that address.
 """
 
 from __future__ import annotations
@@ -29,40 +29,40 @@ from controller.api.agent.runner import Agent
 from dbaccessor.support import transports
 
 _PROCESSES = 4
-_AT_ONCE = 100  # The most machines that one request may add.
+_MACHINES_PER_REQUEST = 100  # The maximum number of machines that one request may add.
 # The first port to which a controller's API moves.
-_OTHER_PORT = 17071
+_FIRST_NEW_PORT = 17071
 _MOVES = 5
 _READY_SECONDS = 300.0
 _POLL_SECONDS = 0.25
 _KILLS = 3
 _SAMPLES = 3
 _IDLE_SECONDS = 20.0
-# The pause after many logins or a start, in which the controllers finish the work that follows from them.
+# The pause after a mass login or a restart, which lets the controllers finish the resulting work.
 _SETTLE_SECONDS = 20.0
-_STARTS_AT_ONCE = 5  # In each process.
+_CONCURRENT_STARTS = 5  # In each process.
 
 Note = Callable[[str, float], None]
 
 
 def measure(note: Note, cluster: Controllers, folder: Path, count: int, models: Sequence[str]) -> None:
     """Measure `count` agents. They are spread evenly over these models."""
-    began = time.monotonic()
+    start_time = time.monotonic()
     _enrol(cluster, folder, count, models)
-    note("time to add and enrol all machines, s", round(time.monotonic() - began, 1))
+    note("time to add and enrol all machines, s", round(time.monotonic() - start_time, 1))
     with _Fleet(folder, count) as fleet:
         note("first login of all agents, s", fleet.until_connected(0, 1, 2))
         time.sleep(_SETTLE_SECONDS)
         for _ in range(_SAMPLES):
             note("processor time of controllers with idle agents, % of a core", cluster.load(_IDLE_SECONDS))
         killed = _kill_leader(note, cluster, fleet)
-        for port in range(_OTHER_PORT, _OTHER_PORT + _MOVES):
+        for port in range(_FIRST_NEW_PORT, _FIRST_NEW_PORT + _MOVES):
             # The controller that was killed has the fewest agents. The times include their new logins.
             writes = fleet.writes()
             moved = cluster.move_api(killed, port)
-            known = fleet.until_known(moved)
-            note("all agents have a changed list of addresses, s", known)
-            note("all agents have written the changed list, s", round(known + fleet.until_written(writes), 2))
+            known_seconds = fleet.until_known(moved)
+            note("all agents have a changed list of addresses, s", known_seconds)
+            note("all agents have written the changed list, s", round(known_seconds + fleet.until_written(writes), 2))
     for _ in range(_KILLS - 1):
         with _Fleet(folder, count) as fleet:  # New processes spread evenly over all three controllers again.
             fleet.until_connected(0, 1, 2)
@@ -70,14 +70,14 @@ def measure(note: Note, cluster: Controllers, folder: Path, count: int, models: 
 
 
 def _kill_leader(note: Note, cluster: Controllers, fleet: _Fleet) -> int:
-    """Kill the leader, and start it again when its agents and leases have moved. Return its number."""
+    """Kill the leader, and restart it once its agents and leases have moved. Return its number."""
     killed, leases = cluster.leader(), cluster.held(0, 1, 2)
     healthy = [n for n in range(3) if n != killed]
-    lost = cluster.lost(*healthy)
+    lost_before = cluster.lost(*healthy)
     cluster.kill(killed)
     note("all agents connected again after kill -9 of a controller, s", fleet.until_connected(*healthy))
     cluster.until("all leases are taken over", lambda: cluster.held(*healthy) >= leases)
-    note("leases lost by healthy controllers while the agents connect again", cluster.lost(*healthy) - lost)
+    note("leases lost by healthy controllers while the agents connect again", cluster.lost(*healthy) - lost_before)
     cluster.start(killed)
     cluster.settle(killed)
     time.sleep(_SETTLE_SECONDS)
@@ -85,28 +85,28 @@ def _kill_leader(note: Note, cluster: Controllers, fleet: _Fleet) -> int:
 
 
 def _enrol(cluster: Controllers, folder: Path, count: int, models: Sequence[str]) -> None:
-    """Add machines, and write the agent.conf of each to a folder of its own."""
+    """Add machines, and write each one's agent.conf to its own directory."""
     machines: list[dict[str, object]] = []
     for position, model in enumerate(models):
         uuids = [str(uuid.uuid4()) for _ in range(position, count, len(models))]
-        for start in range(0, len(uuids), _AT_ONCE):
-            asked = {"uuids": uuids[start : start + _AT_ONCE], "manual": True, "model": model}
-            added = cluster.request(0, "POST", "/machines/add", asked)
+        for start in range(0, len(uuids), _MACHINES_PER_REQUEST):
+            request = {"uuids": uuids[start : start + _MACHINES_PER_REQUEST], "manual": True, "model": model}
+            added = cluster.request(0, "POST", "/machines/add", request)
             machines += [{"model": model, "number": machine["number"]} for machine in added["machines"]]
 
     def enrol(index: int) -> None:
-        own = folder / str(index % _PROCESSES) / str(index)
-        own.mkdir(parents=True)
-        (own / FILE_NAME).touch(mode=0o600)
-        answer = cluster.request(index % 3, "POST", "/machines/enrol", machines[index])
-        (own / FILE_NAME).write_text(answer["agent-conf"])
+        agent_dir = folder / str(index % _PROCESSES) / str(index)
+        agent_dir.mkdir(parents=True)
+        (agent_dir / FILE_NAME).touch(mode=0o600)
+        response = cluster.request(index % 3, "POST", "/machines/enrol", machines[index])
+        (agent_dir / FILE_NAME).write_text(response["agent-conf"])
 
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(enrol, range(count)))
 
 
 class _Fleet:
-    """The processes of all agents. A context manager that ends them."""
+    """A context manager that runs the agents' processes, and kills them on exit."""
 
     def __init__(self, folder: Path, count: int) -> None:
         self._folder = folder
@@ -126,53 +126,53 @@ class _Fleet:
             child.communicate()
 
     def until_connected(self, *controllers: int) -> float:
-        """Return after how many seconds each agent is connected to one of these controllers."""
+        """Wait until every agent is connected to one of these controllers, and return the elapsed seconds."""
         return self._until(
             "all agents are connected", "", lambda connected: sum(connected.get(str(n), 0) for n in controllers)
         )
 
     def until_known(self, address: str) -> float:
-        """Return after how many seconds each agent has a list with this address."""
+        """Wait until every agent's list contains this address, and return the elapsed seconds."""
         return self._until(f"all agents know {address}", address, int)
 
     def writes(self) -> int:
         return sum(self._ask("writes"))
 
     def until_written(self, before: int) -> float:
-        """Return after how many seconds each agent has written one more list. `before` is an earlier `writes()`."""
+        """Wait until every agent has written one more list since `writes()` returned `before`. Return the seconds."""
         return self._until("all agents have written the list", "writes", int, before)
 
-    def _until(self, what: str, question: str, counted: Callable[[Any], int], before: int = 0) -> float:
-        began = time.monotonic()
-        while (there := sum(counted(answer) for answer in self._ask(question)) - before) < self._count:
-            if time.monotonic() - began > _READY_SECONDS:
+    def _until(self, what: str, query: str, count_of: Callable[[Any], int], before: int = 0) -> float:
+        start_time = time.monotonic()
+        while (reached := sum(count_of(answer) for answer in self._ask(query)) - before) < self._count:
+            if time.monotonic() - start_time > _READY_SECONDS:
                 raise BenchError(
-                    f"reached only {there} of {self._count} after waiting {_READY_SECONDS:g} s until {what}"
+                    f"reached only {reached} of {self._count} after waiting {_READY_SECONDS:g} s until {what}"
                 )
             time.sleep(_POLL_SECONDS)
-        return round(time.monotonic() - began, 2)
+        return round(time.monotonic() - start_time, 2)
 
-    def _ask(self, question: str) -> list[Any]:
+    def _ask(self, query: str) -> list[Any]:
         for child in self._processes:
             assert child.stdin is not None
-            print(question, file=child.stdin, flush=True)
+            print(query, file=child.stdin, flush=True)
         return [json.loads(child.stdout.readline()) for child in self._processes if child.stdout is not None]
 
 
 async def _run(folder: Path) -> None:
     agents = [Agent(path) for path in folder.glob(f"*/{FILE_NAME}")]
     async with asyncio.TaskGroup() as group:
-        turns = asyncio.Semaphore(_STARTS_AT_ONCE)
+        semaphore = asyncio.Semaphore(_CONCURRENT_STARTS)
         for agent in agents:
-            group.create_task(_start(agent, turns, group))
+            group.create_task(_start(agent, semaphore, group))
         unaware: dict[str, list[Agent]] = {}
-        questions = asyncio.StreamReader()
-        await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(questions), sys.stdin)
-        while line := await questions.readline():
+        queries = asyncio.StreamReader()
+        await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(queries), sys.stdin)
+        while line := await queries.readline():
             if line == b"writes\n":
                 print(sum(agent.updater.report()["writes"] for agent in agents), flush=True)
             elif address := line.decode().strip():
-                # Do not look again at agents that know the address: the agents need the processor themselves.
+                # Skip agents that already know the address, to leave the CPU to the agents.
                 unaware[address] = [agent for agent in unaware.get(address, agents) if not _knows(agent, address)]
                 print(len(agents) - len(unaware[address]), flush=True)
             else:
@@ -185,16 +185,16 @@ def _knows(agent: Agent, address: str) -> bool:
     return any(address in group for group in agent.updater.report()["servers"])
 
 
-async def _start(agent: Agent, turns: asyncio.Semaphore, group: asyncio.TaskGroup) -> None:
-    """Start an agent when few others are starting: at its first login, each writes a new password to the database."""
-    async with turns:
+async def _start(agent: Agent, semaphore: asyncio.Semaphore, group: asyncio.TaskGroup) -> None:
+    """Start an agent, limiting concurrency, because each one writes a new password to the database at first login."""
+    async with semaphore:
         group.create_task(agent.caller.run())
         group.create_task(agent.updater.run())
         await agent.caller.connected()
 
 
 if __name__ == "__main__":
-    logging.disable(logging.WARNING)  # After a kill, each agent would say that its connection broke.
+    logging.disable(logging.WARNING)  # After a kill, every agent would log that its connection broke.
     # Hundreds of agents share this process. Each full collection would delay all of them, and each has a TLS buffer.
     gc.set_threshold(100_000)
     transports.keep_tls_buffers_small()

@@ -1,6 +1,6 @@
-"""What four busy threads in the leader's program cost another member's commits.
+"""Measures how much four busy threads in the leader's program slow down another member's commits.
 
-The same threads run in turn in the leader's program and in a process that has nothing to do with the database.
+The same threads run alternately in the leader's program and in a process that is unrelated to the database.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dbaccessor.state import status_socket
 INSIDE = "commit with busy threads in the leader's program, p50 ms"
 BESIDE = "commit beside a busy process, p50 ms"
 RATIO = "commit with busy threads, in the leader's program / in another process"
-# Each line of its input starts or ends the threads.
+# Each line of input starts or stops the threads.
 _PROGRAM = """
 import sys, threading, dbaccessor
 if sys.argv[1:]:
@@ -47,23 +47,25 @@ dbaccessor.close_all()
 def measure(note: Callable[[str, float], None], folder: Path, rounds: int, seconds: float) -> None:
     """Pass each result to `note`. Raises BenchError."""
     addresses = [f"127.90.{os.getpid() % 250}.{n}" for n in (1, 2, 3)]
-    places = [(f"{folder}/{address}", address, ",".join(addresses)) for address in addresses]
+    members = [(f"{folder}/{address}", address, ",".join(addresses)) for address in addresses]
     with contextlib.ExitStack() as stack:
 
-        def start(*place: str) -> subprocess.Popen[bytes]:
-            line = [sys.executable, "-c", _PROGRAM, *place]
-            return stack.enter_context(subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0))
+        def start(*arguments: str) -> subprocess.Popen[bytes]:
+            command = [sys.executable, "-c", _PROGRAM, *arguments]
+            return stack.enter_context(
+                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+            )
 
-        leader, other, unrelated = start(*places[0]), start(*places[1]), start()  # The founder leads.
+        leader, other, unrelated = start(*members[0]), start(*members[1]), start()  # The first member is the leader.
         stack.callback(dbaccessor.close_all)
         try:
-            db = dbaccessor.connect(*places[2], autocommit=True)
+            db = dbaccessor.connect(*members[2], autocommit=True)
             db.execute("CREATE TABLE t (a)")
             for program in (leader, other, unrelated):
                 _wait_for(program)
             for _ in range(rounds):
                 inside = _commit_ms(db, leader, seconds)
-                if addresses[0] not in str(json.loads(status_socket.ask(Path(places[0][0])))["cluster"]["leader"]):
+                if addresses[0] not in str(json.loads(status_socket.ask(Path(members[0][0])))["cluster"]["leader"]):
                     raise BenchError("the busy program's member is no longer the leader")
                 note(INSIDE, inside)
                 note(BESIDE, _commit_ms(db, unrelated, seconds))
@@ -77,12 +79,12 @@ def ratios(values: Mapping[str, Sequence[float]]) -> dict[str, dict[str, float]]
 
 def _commit_ms(db: dbapi.Connection, busy: subprocess.Popen[bytes], seconds: float) -> float:
     _toggle(busy)
-    times, end = [], time.monotonic() + seconds
-    while (began := time.monotonic()) < end:
+    durations, end = [], time.monotonic() + seconds
+    while (start_time := time.monotonic()) < end:
         db.execute("INSERT INTO t VALUES (1)")
-        times.append(time.monotonic() - began)
+        durations.append(time.monotonic() - start_time)
     _toggle(busy)
-    return round(1000 * statistics.median(times), 2)
+    return round(1000 * statistics.median(durations), 2)
 
 
 def _toggle(program: subprocess.Popen[bytes]) -> None:

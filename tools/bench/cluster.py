@@ -1,4 +1,4 @@
-"""Runs the three members of a bench on loopback addresses, as processes that can be killed and frozen."""
+"""Runs a benchmark's three members on loopback addresses, as processes that can be killed and frozen."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ _COUNT = 3
 
 
 class BenchError(RuntimeError):
-    """The bench cannot continue. The message says why."""
+    """The benchmark cannot continue. The message says why."""
 
 
 class Cluster:
-    """A context manager that ends all processes that it has started. Members are numbered from 0.
+    """A context manager that runs the members, and kills them on exit. Members are numbered from 0.
 
-    With `tls`, each member gets a certificate from the bench's own authority, and all connections use TLS. `members` is
-    how many of them run at the beginning. `start` adds the others.
+    With `tls`, each member gets a certificate from the benchmark's own authority, and all connections use TLS.
+    `members` is how many are started initially. `start` adds the others.
     """
 
-    # The module that each member runs, and the words between its name and the state directory.
+    # The module that each member runs, and the arguments that precede the state directory.
     _program: tuple[str, ...] = ("bench.member",)
 
     def __init__(self, folder: Path, *, tls: bool = False, members: int = _COUNT) -> None:
@@ -40,7 +40,7 @@ class Cluster:
         self._now = datetime.datetime.now(datetime.UTC)
         self._authority = signing.found(self._now) if tls else None
         self._members = members
-        # Where a program finds packages that extend it.
+        # The directory in which the members find plugins.
         self._plugins = self._folder / "plugins"
         self._processes: dict[int, subprocess.Popen[str]] = {}
 
@@ -120,7 +120,7 @@ class Cluster:
             self._until_ready(n)
 
     def _until_ready(self, n: int) -> None:
-        self._answer(n)
+        self._read_response(n)
 
     def _prepare(self) -> None:
         self.ask(0, do="prepare")
@@ -133,9 +133,9 @@ class Cluster:
         return self.ask_all({n: command})[n]
 
     def ask_all(self, commands: dict[int, dict[str, Any]]) -> dict[int, dict[str, Any]]:
-        """Send each member its command, and then read all answers."""
+        """Send each member its command, and then read all the responses."""
         self.tell(commands)
-        return {n: self._answer(n) for n in commands}
+        return {n: self._read_response(n) for n in commands}
 
     def tell(self, commands: dict[int, dict[str, Any]]) -> None:
         for n, command in commands.items():
@@ -145,7 +145,7 @@ class Cluster:
             stdin.flush()
 
     def answer(self, n: int) -> dict[str, Any]:
-        return self._answer(n)
+        return self._read_response(n)
 
     def settle(self, asked: int, seconds: float = 60) -> None:
         """Wait until the member `asked` reports that all members that were ever started are voters."""
@@ -157,18 +157,18 @@ class Cluster:
 
     def catch_up(self, leader: int, seconds: float = 120) -> float:
         """Wait until every member has the leader's whole log, and return how long that took."""
-        began = time.monotonic()
+        start_time = time.monotonic()
         while self.status(leader)["lag"]:
-            if time.monotonic() > began + seconds:
+            if time.monotonic() > start_time + seconds:
                 raise BenchError(f"not all members caught up within {seconds:g} s")
             time.sleep(0.1)
-        return round(time.monotonic() - began, 2)
+        return round(time.monotonic() - start_time, 2)
 
     def state_dir(self, n: int) -> Path:
         return self._folder / str(n)
 
     def peak_mb(self, n: int) -> float:
-        """Return the most memory that this member has had since its start, or since `forget_peak`."""
+        """Return this member's peak memory use since it started, or since `forget_peak`."""
         status = Path(f"/proc/{self._processes[n].pid}/status").read_text()
         return round(int(status.partition("VmHWM:")[2].split()[0]) * 1024 / 1e6)
 
@@ -178,14 +178,14 @@ class Cluster:
     def leader(self, asked: int = 0) -> int:
         """Return the number of the leader, as the member `asked` reports it."""
         deadline = time.monotonic() + 30
-        while (found := self.status(asked)["leader"]) is None:
+        while (leader_id := self.status(asked)["leader"]) is None:
             if time.monotonic() > deadline:
                 raise BenchError("no controller is the leader")
             time.sleep(0.05)
-        return int(found)
+        return int(leader_id)
 
     def stop(self, n: int) -> None:
-        """Stop this member without a kill, and wait for its end."""
+        """Stop this member gracefully, and wait for it to exit."""
         process = self._processes[n]
         process.communicate(timeout=60)
         if process.returncode:
@@ -198,13 +198,13 @@ class Cluster:
     def signal(self, n: int, number: signal.Signals) -> None:
         self._processes[n].send_signal(number)
 
-    def _answer(self, n: int) -> dict[str, Any]:
+    def _read_response(self, n: int) -> dict[str, Any]:
         stdout = self._processes[n].stdout
         assert stdout is not None
         line = stdout.readline()
         if not line:
             raise BenchError(f"member {n} exited: {(self._folder / f'{n}.log').read_text()[-2000:]}")
-        said: dict[str, Any] = json.loads(line)
-        if "error" in said:
-            raise BenchError(f"member {n}: {said['error']}")
-        return said
+        response: dict[str, Any] = json.loads(line)
+        if "error" in response:
+            raise BenchError(f"member {n}: {response['error']}")
+        return response

@@ -1,4 +1,4 @@
-"""Runs three controllers with all their workers, because the members of the other benches run only a few of them."""
+"""Runs three controllers with all their workers. The members in the other benchmarks run only a few of them."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _POLL_SECONDS = 0.1
 
 
 class Controllers(Cluster):
-    """A cluster of controllerd processes, under TLS. Their commands are the requests of control.socket."""
+    """A cluster of controllerd processes that use TLS. They are driven through control.socket."""
 
     _program = ("controller.daemon", "--state-dir")
 
@@ -31,20 +31,20 @@ class Controllers(Cluster):
         super().__init__(folder, tls=True)
 
     def install_plugin(self) -> None:
-        """Give more leases to each controller that starts after this call."""
+        """Install the plugin that adds leases, for every controller that starts after this call."""
         more_leases.install(self._plugins)
 
     def request(self, n: int, method: str, target: str, document: object = None) -> dict[str, Any]:
-        """Return a controller's answer. Raises BenchError if it is an error, and OSError if there is none."""
+        """Return a controller's response. Raises BenchError for an error response, and OSError if there is none."""
         body = b"" if document is None else json.dumps(document).encode()
-        status, answer = unix_http.request(self.state_dir(n) / unix_http.CONTROL, method, target, body, 30)
+        status, response = unix_http.request(self.state_dir(n) / unix_http.CONTROL, method, target, body, 30)
         if status != 200:
-            raise BenchError(f"controller {n}, {target}: {answer.decode()}")
-        found: dict[str, Any] = json.loads(answer)
-        return found
+            raise BenchError(f"controller {n}, {target}: {response.decode()}")
+        result: dict[str, Any] = json.loads(response)
+        return result
 
     def move_api(self, n: int, port: int) -> str:
-        """Let this controller serve its API at another port. Return the new address."""
+        """Move this controller's API to another port, and return the new address."""
         path = self.state_dir(n) / "controller.conf"
         conf = yaml.safe_load(path.read_text())
         new = path.with_name(".new")
@@ -58,12 +58,12 @@ class Controllers(Cluster):
         return {"leader": cluster["leader"], "roles": {m["controller-id"]: m["role"] for m in cluster["members"]}}
 
     def until(self, what: str, fact: Callable[[], bool]) -> float:
-        """Return after how many seconds the fact is true. A controller that does not answer yet is asked again."""
-        began = time.monotonic()
-        while time.monotonic() - began < _READY_SECONDS:
+        """Poll until `fact` is true, and return the elapsed seconds. Errors from unready controllers are retried."""
+        start_time = time.monotonic()
+        while time.monotonic() - start_time < _READY_SECONDS:
             try:
                 if fact():
-                    return time.monotonic() - began
+                    return time.monotonic() - start_time
             except (OSError, BenchError):
                 pass
             time.sleep(_POLL_SECONDS)
@@ -91,15 +91,15 @@ class Controllers(Cluster):
         return sum(sum(self.request(n, "GET", "/leases")["losses"].values()) for n in asked)
 
     def load(self, seconds: float) -> float:
-        """Return the processor time that all controllers use in the next `seconds`, in percent of one core."""
-        began, used = time.monotonic(), self._processor_seconds()
+        """Return the CPU time that all controllers use in the next `seconds`, as a percentage of one core."""
+        start_time, cpu_before = time.monotonic(), self._cpu_seconds()
         time.sleep(seconds)
-        return round(100 * (self._processor_seconds() - used) / (time.monotonic() - began), 1)
+        return round(100 * (self._cpu_seconds() - cpu_before) / (time.monotonic() - start_time), 1)
 
-    def _processor_seconds(self) -> float:
-        """Return the processor time that all controllers have used since their start."""
+    def _cpu_seconds(self) -> float:
+        """Return the CPU time that all controllers have used since they started."""
         ticks = 0
         for process in self._processes.values():
-            words = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
-            ticks += int(words[11]) + int(words[12])
+            fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
+            ticks += int(fields[11]) + int(fields[12])
         return ticks / os.sysconf("SC_CLK_TCK")

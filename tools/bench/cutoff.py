@@ -1,4 +1,4 @@
-"""Measures writes while a follower is cut off, if this machine can create networks for that.
+"""Measures writes while a follower is partitioned, if this machine can create the necessary networks.
 
 tests/support/fault_run/measure.py does the work. It starts three controllers in a network namespace of their own, each
 on its own host, and cuts one follower off by dropping its packets. Nothing outside that namespace is affected.
@@ -25,22 +25,22 @@ def available() -> str | None:
     missing = [tool for tool in _TOOLS if shutil.which(tool) is None]
     if missing:
         return f"{' and '.join(missing)} not found; run scripts/setup --runtime"
-    tried = subprocess.run(
+    result = subprocess.run(
         ["unshare", "--net", "nft", "add table bridge tried"], capture_output=True, text=True, check=False
     )
-    return None if tried.returncode == 0 else f"cannot use nftables in a network namespace: {tried.stderr.strip()}"
+    return None if result.returncode == 0 else f"cannot use nftables in a network namespace: {result.stderr.strip()}"
 
 
 def measure() -> tuple[float, float]:
-    """Return the median time of a write before and during the cut, in ms. This takes about 40 s."""
-    done = subprocess.run(
+    """Return the median write latency before and during the partition, in ms. This takes about 40 s."""
+    result = subprocess.run(
         [sys.executable, "-m", "fault_run.measure", "--runs", "1", NAME],
         capture_output=True,
         text=True,
         check=False,
         env={**os.environ, "PYTHONPATH": ":".join(map(str, _PATHS))},
     )
-    if done.returncode:
-        raise BenchError(f"cannot partition a peer: {done.stderr[-2000:]}")
-    found: dict[str, Any] = json.loads(done.stdout)[NAME]
-    return float(found["normal"]), float(found["slowed"])
+    if result.returncode:
+        raise BenchError(f"cannot partition a peer: {result.stderr[-2000:]}")
+    medians: dict[str, Any] = json.loads(result.stdout)[NAME]
+    return float(medians["normal"]), float(medians["slowed"])

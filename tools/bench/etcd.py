@@ -1,4 +1,4 @@
-"""Runs three members of etcd on loopback addresses, with etcd's own load, for comparison. etcd must be installed.
+"""Runs three etcd members on loopback addresses under etcd's own load test, for comparison. Requires etcd.
 
 `etcdctl check perf` is etcd's own measurement, with its own Go client. It does not offer the same numbers of clients,
 so etcd gets more clients than our database (500 and 1000). That only improves etcd's throughput. Each load also has an
@@ -23,7 +23,7 @@ from typing import Any
 
 from bench.cluster import BenchError
 
-# Load of `check perf` -> the number of its clients, and its upper limit in puts per second.
+# Maps each `check perf` load to its number of clients and its limit in puts per second.
 LOADS = {"l": (500, 8000), "xl": (1000, 15000)}
 _START_SECONDS = 20
 
@@ -35,9 +35,9 @@ def available() -> str | None:
 
 
 class Etcd:
-    """A context manager that ends all processes that it has started.
+    """A context manager that runs the etcd members, and kills them on exit.
 
-    `addresses` are those of the members. `before` returns the command that enters the host of a member.
+    `addresses` are the members' addresses. `before` returns the command prefix that enters a member's host.
     """
 
     def __init__(
@@ -84,13 +84,13 @@ class Etcd:
 
     def puts_per_second(self, load: str) -> float:
         """Run one load, which takes about a minute. Return the number of puts per second."""
-        done = self._ctl("check", "perf", f"--load={load}", "--auto-compact", "--prefix", f"/bench-{load}/")
-        said = done.stdout + done.stderr
-        found = re.search(r"Throughput (?:is|too low:) (\d+) writes/s", said)
-        if found is None:
-            *_, last = said.strip().splitlines() or ["nothing"]
+        result = self._ctl("check", "perf", f"--load={load}", "--auto-compact", "--prefix", f"/bench-{load}/")
+        output = result.stdout + result.stderr
+        match = re.search(r"Throughput (?:is|too low:) (\d+) writes/s", output)
+        if match is None:
+            *_, last = output.strip().splitlines() or ["nothing"]
             raise BenchError(f"etcdctl did not report a throughput: {last}")
-        return float(found[1])
+        return float(match[1])
 
     def leader(self, n: int) -> int | None:
         """Return the number of the member that this one follows, or None if it has no leader."""
@@ -104,9 +104,9 @@ class Etcd:
         with urllib.request.urlopen(request, timeout=_START_SECONDS) as response:
             return json.load(response)
 
-    def _ctl(self, *words: str) -> subprocess.CompletedProcess[str]:
+    def _ctl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            ["etcdctl", f"--endpoints={','.join(self._endpoints)}", *words],
+            ["etcdctl", f"--endpoints={','.join(self._endpoints)}", *arguments],
             capture_output=True,
             text=True,
             check=False,

@@ -1,6 +1,6 @@
-"""What a small cluster costs: memory, idle load and a client's start. Run `python -m bench.footprint`.
+"""Measures a small cluster's memory use, idle load and client startup time. Run `python -m bench.footprint`.
 
-Each figure of a member is the mean of three members under TLS, with the defaults.
+Each per-member figure is the mean of three members with TLS and the default settings.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ def measure_members(note: Note, folder: Path) -> None:
     with _members(folder) as (pids, db):
         note("member memory at startup, MB", _megabytes(pids, "VmRSS"))
         db.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE, body TEXT)")
-        written = _written_bytes(pids)
+        bytes_before = _written_bytes(pids)
         for _ in range(_COMMITS):
             db.execute("INSERT INTO t (name, body) VALUES (?, ?)", (os.urandom(8).hex(), os.urandom(100).hex()))
-        note("member, KiB written per commit", (_written_bytes(pids) - written) / _COMMITS / 1024)
+        note("member, KiB written per commit", (_written_bytes(pids) - bytes_before) / _COMMITS / 1024)
         note(f"member during {_COMMITS:,} commits, peak MB", _megabytes(pids, "VmHWM"))
         _measure_idle(note, "member", pids)
         note("script that reads a row, ms of CPU", _start_ms(sys.executable, "-c", _READ, f"{folder}/0"))
@@ -73,9 +73,9 @@ def _members(folder: Path) -> Iterator[tuple[list[int], dbaccessor.dbapi.Connect
 
 def _wait_until_ready(directory: Path) -> None:
     deadline = time.monotonic() + 120
-    while (asked := subprocess.run([*_COMMAND, "ready", directory], capture_output=True, text=True)).returncode:
+    while (result := subprocess.run([*_COMMAND, "ready", directory], capture_output=True, text=True)).returncode:
         if time.monotonic() > deadline:
-            raise BenchError(asked.stderr.strip())
+            raise BenchError(result.stderr.strip())
         time.sleep(1)
 
 

@@ -1,4 +1,4 @@
-"""Measures how join, backup and restore grow with the data, and how long small writes pause meanwhile."""
+"""Measures how join, backup and restore scale with data size, and how long they stall small writes."""
 
 from __future__ import annotations
 
@@ -24,20 +24,22 @@ Note = Callable[[str, float], None]
 
 
 def measure(note: Note, folder: Path) -> None:
-    """Measure each size on a cluster of its own."""
+    """Measure each size on its own cluster."""
     for megabytes in _SIZES_MB:
-        place = folder / f"{megabytes}-MB"
-        place.mkdir()
-        with Cluster(place, tls=True, members=1) as cluster:
+        size_dir = folder / f"{megabytes}-MB"
+        size_dir.mkdir()
+        with Cluster(size_dir, tls=True, members=1) as cluster:
             cluster.ask(0, do="fill", megabytes=megabytes)
             _join(cluster, 1)
-            seconds, pause_ms = _beside_writes(cluster, partial(_join, cluster, 2))
+            seconds, pause_ms = _time_with_concurrent_writes(cluster, partial(_join, cluster, 2))
             _note(note, "join", megabytes, seconds, pause_ms, cluster)
-            archive = place / "backup.tar"
-            seconds, pause_ms = _beside_writes(cluster, partial(cluster.ask, 2, do="backup", file=str(archive)))
+            archive = size_dir / "backup.tar"
+            seconds, pause_ms = _time_with_concurrent_writes(
+                cluster, partial(cluster.ask, 2, do="backup", file=str(archive))
+            )
             _note(note, "backup", megabytes, seconds, pause_ms, cluster)
         _restore(note, f"restore at {megabytes} MB", archive, cluster.state_dir(2))
-        shutil.rmtree(place)
+        shutil.rmtree(size_dir)
 
 
 def _join(cluster: Cluster, n: int) -> None:
@@ -52,40 +54,40 @@ def _note(note: Note, name: str, megabytes: int, seconds: float, pause_ms: float
     cluster.forget_peak(2)
 
 
-def _beside_writes(cluster: Cluster, work: Callable[[], object]) -> tuple[float, float]:
-    """Do the work while member 1 writes. Return how long the work takes, and the longest pause between two rows."""
-    began, pauses = time.monotonic(), []
+def _time_with_concurrent_writes(cluster: Cluster, work: Callable[[], object]) -> tuple[float, float]:
+    """Run `work` while member 1 writes. Return its duration, and the longest pause between two rows."""
+    start_time, pauses = time.monotonic(), []
     with ThreadPoolExecutor(1) as pool:
-        working = pool.submit(work)
-        while not working.done():
+        future = pool.submit(work)
+        while not future.done():
             pauses.append(cluster.ask(1, do="gap", seconds=0.5, per_s=_WRITES_PER_S)["gap_ms"])
-        working.result()
-    return round(time.monotonic() - began, 2), max(pauses)
+        future.result()
+    return round(time.monotonic() - start_time, 2), max(pauses)
 
 
 def _restore(note: Note, name: str, archive: Path, state_dir: Path) -> None:
     command = [sys.executable, "-m", "controller.cli", "restore", str(archive), "--into", str(state_dir), "--put-aside"]
-    began = time.monotonic()
+    start_time = time.monotonic()
     with (archive.parent / "restore.log").open("w+") as log:
         process = subprocess.Popen(command, stdout=log, stderr=log, env={**os.environ, "PYTHONPATH": str(ROOT / "lib")})
-        _, status, used = os.wait4(process.pid, 0)
+        _, status, usage = os.wait4(process.pid, 0)
         process.returncode = os.waitstatus_to_exitcode(status)
         if process.returncode:
             log.seek(0)
             raise BenchError(f"hactl restore failed: {log.read()[-2000:]}")
-    note(f"{name}, s", round(time.monotonic() - began, 2))
-    note(f"{name}, memory in MB", round(used.ru_maxrss * 1024 / 1e6))
+    note(f"{name}, s", round(time.monotonic() - start_time, 2))
+    note(f"{name}, memory in MB", round(usage.ru_maxrss * 1024 / 1e6))
 
 
 def ratios(values: Mapping[str, Sequence[float]]) -> dict[str, dict[str, float]]:
-    """Return what a MB costs with much data, as a multiple of what it costs with a tenth of that."""
-    found = {}
+    """Return the cost per MB for the large data set, relative to the one that is a tenth of its size."""
+    results = {}
     for name in ("join", "backup", "restore"):
-        for what, unit in (("time", "s"), ("memory", "memory in MB")):
+        for quantity, unit in (("time", "s"), ("memory", "memory in MB")):
             large, small = (
                 [value / size for value in values.get(f"{name} at {size} MB, {unit}", ())]
                 for size in (LARGE_MB, SMALL_MB)
             )
             if large and small:
-                found[f"{name}, {what} for each MB, at {LARGE_MB} MB / at {SMALL_MB} MB"] = ratio(large, small)
-    return found
+                results[f"{name}, {quantity} for each MB, at {LARGE_MB} MB / at {SMALL_MB} MB"] = ratio(large, small)
+    return results

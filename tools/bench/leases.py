@@ -1,4 +1,4 @@
-"""The leases of one bench member: takes over a lease and gives it up, and reports the time of both."""
+"""Acquires and releases a lease on one benchmark member, and reports the time of each."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ class Leases:
         self._accessor = accessor
         self._name = name
         self._manager: Manager | None = None
-        self._running: asyncio.Task[None] | None = None
+        self._manager_task: asyncio.Task[None] | None = None
         self._held: Responsibility | None = None
 
     async def hold(self) -> dict[str, Any]:
-        """Wait until the lease is free, claim it, and return when this member got it.
+        """Wait until the lease is free, claim it, and return the time at which this member acquired it.
 
         The time is CLOCK_MONOTONIC, which is the same for all processes of a machine.
         """
-        manager = await self._begun()
+        manager = await self._ensure_manager()
         while self._held is None:
             await manager.wait_until_free(_KEY)
             try:
@@ -42,20 +42,20 @@ class Leases:
         return {"at": time.monotonic(), "seconds": _TIMING.duration_seconds}
 
     async def give_up(self) -> dict[str, Any]:
-        """Release the lease, and return when the release began."""
-        began, self._held = time.monotonic(), None
-        await (await self._begun()).revoke(_KEY)
-        return {"at": began}
+        """Release the lease, and return the time at which the release began."""
+        start_time, self._held = time.monotonic(), None
+        await (await self._ensure_manager()).revoke(_KEY)
+        return {"at": start_time}
 
     async def end(self) -> None:
-        if self._running is not None:
-            self._running.cancel()
-            await asyncio.gather(self._running, return_exceptions=True)
+        if self._manager_task is not None:
+            self._manager_task.cancel()
+            await asyncio.gather(self._manager_task, return_exceptions=True)
 
-    async def _begun(self) -> Manager:
+    async def _ensure_manager(self) -> Manager:
         if self._manager is None:
             await self._accessor.create_database(store.DATABASE, store.patches())
             database = self._accessor.database(store.DATABASE)
             self._manager = Manager(LeaseStore(database), self._name, lambda: Epoch(0, ""), timing=_TIMING)
-            self._running = asyncio.create_task(self._manager.run())
+            self._manager_task = asyncio.create_task(self._manager.run())
         return self._manager

@@ -1,7 +1,7 @@
-"""One controller of a bench: runs a node in its own process, and creates the load that it is told to create.
+"""One benchmark member: runs a node in its own process, and generates load on command.
 
-Start it with `python -m bench.member STATE_DIR`. It reads commands from stdin, as lines of JSON, and answers each with
-a line of JSON on stdout. It ends when stdin ends.
+Start it with `python -m bench.member STATE_DIR`. It reads commands from stdin as JSON lines, and responds to each with
+a JSON line on stdout. It exits when stdin is closed.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _READY_SECONDS = 300.0
 
 
 class Member:
-    """The commands, by name. Each one returns its measurements."""
+    """The commands, as methods of the same name. Each one returns its measurements."""
 
     def __init__(self, accessor: DbAccessor, name: str) -> None:
         self._database = accessor.database("bench")
@@ -68,23 +68,23 @@ class Member:
         return await _repeat(lambda: self._database.run(write), 1, seconds)
 
     async def group(self, clients: int, seconds: float, **_: Any) -> dict[str, Any]:
-        """Write with this many callers at once, each with its own key."""
-        return await _repeat_by(
+        """Write with this many concurrent callers, each with its own key."""
+        return await _repeat_concurrently(
             [lambda c=c: self._committer.submit(f"{self._name}.{c}", _VALUE) for c in range(clients)],  # type: ignore[misc]
             seconds,
         )
 
     async def read(self, seconds: float, consistency: Any = "linearizable", **_: Any) -> dict[str, Any]:
-        question = "SELECT v FROM entry WHERE k = ?"
-        return await _repeat(lambda: self._database.read(question, (self._name,), consistency=consistency), 1, seconds)
+        query = "SELECT v FROM entry WHERE k = ?"
+        return await _repeat(lambda: self._database.read(query, (self._name,), consistency=consistency), 1, seconds)
 
     async def fill(self, megabytes: int, **_: Any) -> dict[str, Any]:
         """Write this many MB of data that cannot be compressed, 1 MB in each transaction."""
         await self._database.run(lambda tx: tx.execute("CREATE TABLE filling (data BLOB)"))
-        row = "INSERT INTO filling SELECT randomblob(3950) FROM json_each(?)"
-        thousands = json.dumps([0] * 250)
+        insert = "INSERT INTO filling SELECT randomblob(3950) FROM json_each(?)"
+        row_source = json.dumps([0] * 250)
         for _number in range(megabytes):
-            await self._database.run(lambda tx: tx.execute(row, (thousands,)), deadline_seconds=60)
+            await self._database.run(lambda tx: tx.execute(insert, (row_source,)), deadline_seconds=60)
         return {}
 
     async def backup(self, file: str, **_: Any) -> dict[str, Any]:
@@ -92,7 +92,7 @@ class Member:
         return {}
 
     async def gap(self, seconds: float, per_s: float = math.inf, **_: Any) -> dict[str, Any]:
-        """Write `per_s` rows a second, and return the longest time that a row needed.
+        """Write `per_s` rows per second, and return the longest time that a row took.
 
         A failed row is tried again. If no row is acknowledged for a minute, this raises NotReady.
         """
@@ -122,23 +122,23 @@ class Member:
 
 
 async def _repeat(call: Callable[[], Awaitable[Any]], clients: int, seconds: float) -> dict[str, Any]:
-    return await _repeat_by([call] * clients, seconds)
+    return await _repeat_concurrently([call] * clients, seconds)
 
 
-async def _repeat_by(calls: list[Callable[[], Awaitable[Any]]], seconds: float) -> dict[str, Any]:
-    taken: list[float] = []
-    began = time.perf_counter()
-    end = began + seconds
+async def _repeat_concurrently(calls: list[Callable[[], Awaitable[Any]]], seconds: float) -> dict[str, Any]:
+    durations: list[float] = []
+    start_time = time.perf_counter()
+    end = start_time + seconds
 
     async def client(call: Callable[[], Awaitable[Any]]) -> None:
         while (start := time.perf_counter()) < end:
             await call()
-            taken.append(time.perf_counter() - start)
+            durations.append(time.perf_counter() - start)
 
     async with asyncio.TaskGroup() as group:
         for call in calls:
             group.create_task(client(call))
-    return summary(taken, time.perf_counter() - began)
+    return summary(durations, time.perf_counter() - start_time)
 
 
 async def _main(state_dir: Path) -> None:
@@ -148,10 +148,10 @@ async def _main(state_dir: Path) -> None:
         while line := await asyncio.to_thread(sys.stdin.readline):
             command = json.loads(line)
             try:
-                said = await getattr(member, command.pop("do"))(**command)
+                response = await getattr(member, command.pop("do"))(**command)
             except errors.DbAccessorError as error:
-                said = {"error": f"{type(error).__name__}: {error}"}
-            print(json.dumps(said), flush=True)
+                response = {"error": f"{type(error).__name__}: {error}"}
+            print(json.dumps(response), flush=True)
         await member.leases.end()
 
 

@@ -1,4 +1,4 @@
-"""A plugin of controllerd that adds leases to each model, as plugins with single-instance workers of their own do."""
+"""A controllerd plugin that adds leases to each model, as plugins with their own single-instance workers do."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _ENTRY_POINT = "[ha_controller.model_manifolds]\nbench = bench.more_leases:manif
 
 
 def install(folder: Path) -> None:
-    """Make the plugin known to programs that have this folder on their path."""
+    """Install the plugin for programs that have this directory on their path."""
     package = folder / "bench-1.dist-info"
     package.mkdir(parents=True)
     (package / "METADATA").write_text("Metadata-Version: 2.1\nName: bench\nVersion: 1\n")

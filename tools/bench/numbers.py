@@ -1,4 +1,4 @@
-"""Computes the figures of the bench's tables from single durations. Pure."""
+"""Computes the statistics in the benchmark's tables from individual durations. Pure."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 def percentile(sorted_values: Sequence[float], share: float) -> float:
-    """Return the value that `share` (0 to 1) of the values do not exceed. This is one of them, not a mean of two."""
+    """Return the value that `share` (0 to 1) of the values do not exceed, without interpolating."""
     if not sorted_values:
         raise ValueError("no values")
     return sorted_values[min(len(sorted_values) - 1, int(share * len(sorted_values)))]
@@ -16,14 +16,14 @@ def percentile(sorted_values: Sequence[float], share: float) -> float:
 
 def summary(seconds_taken: Sequence[float], within_seconds: float) -> dict[str, Any]:
     """Return the rate and the latencies of calls. `seconds_taken` has each duration, `within_seconds` the total."""
-    taken = sorted(seconds_taken)
-    if not taken:
+    durations = sorted(seconds_taken)
+    if not durations:
         return {"count": 0, "per_s": 0.0, "p50_ms": None, "p99_ms": None}
     return {
-        "count": len(taken),
-        "per_s": round(len(taken) / within_seconds, 1),
-        "p50_ms": round(percentile(taken, 0.50) * 1000, 3),
-        "p99_ms": round(percentile(taken, 0.99) * 1000, 3),
+        "count": len(durations),
+        "per_s": round(len(durations) / within_seconds, 1),
+        "p50_ms": round(percentile(durations, 0.50) * 1000, 3),
+        "p99_ms": round(percentile(durations, 0.99) * 1000, 3),
     }
 
 
@@ -45,6 +45,6 @@ def ratio(ours: Sequence[float], theirs: Sequence[float]) -> dict[str, float]:
 
 
 def paired_ratio(ours: Sequence[float], theirs: Sequence[float]) -> dict[str, float]:
-    """Return the spread of ours/theirs within each round. A round in which the whole machine is slow cancels out."""
+    """Return the spread of the per-round ratios ours/theirs, which cancels out rounds where the machine was slow."""
     # After an aborted run, one side may lack the last round.
     return spread([one / other for one, other in zip(ours, theirs, strict=False)])

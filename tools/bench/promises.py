@@ -93,8 +93,8 @@ PROMISES = (
 class Verdict:
     """The result for one promise.
 
-    `median_alone`: the median keeps the promise, but the worst round, or the worst pair of rounds, does not.
-    `excuse`: why the run has skipped the measure, "" if it has not.
+    `median_alone`: the median meets the bound, but the worst round, or the worst pair of rounds, does not. `excuse`:
+    why the run skipped the measurement, or "" if it did not.
     """
 
     promise: Promise
@@ -105,7 +105,7 @@ class Verdict:
 
     @property
     def failed(self) -> bool:
-        """Whether --check fails because of this promise. A missing measure needs an excuse."""
+        """Whether this promise makes --check fail. A missing measurement fails unless it has an excuse."""
         return self.outcome == "not met" or (self.outcome == "not measured" and not self.excuse)
 
     def record(self) -> dict[str, Any]:
@@ -126,10 +126,10 @@ def judge(
     found: Mapping[str, Mapping[str, float]], skipped: Mapping[str, str], promises: Sequence[Promise] = PROMISES
 ) -> list[Verdict]:
     """Compare every promise with the spreads (numbers.spread) of measures and ratios."""
-    return [_judged(promise, found.get(promise.of), skipped) for promise in promises]
+    return [_judge_promise(promise, found.get(promise.of), skipped) for promise in promises]
 
 
-def _judged(promise: Promise, spread: Mapping[str, float] | None, skipped: Mapping[str, str]) -> Verdict:
+def _judge_promise(promise: Promise, spread: Mapping[str, float] | None, skipped: Mapping[str, str]) -> Verdict:
     if spread is None:
         return Verdict(
             promise, "not measured", excuse=next((skipped[name] for name in promise.needs if name in skipped), "")

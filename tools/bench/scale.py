@@ -1,4 +1,4 @@
-"""Measures three controllers with many idle models and many agents: what they use, and what takes longer with them.
+"""Measures the resource use and slowdown of three controllers with many idle models and many agents.
 
 The controllers run under TLS. Each model has five leases. The agents run in four further processes (`bench.agents`).
 
@@ -29,7 +29,7 @@ from bench.controllers import Controllers
 from demo import pace
 
 _SAMPLES = 5
-# The times to add a model rise and fall in waves, as the write-ahead logs grow. The last models cover a whole wave.
+# The time to add a model oscillates as the write-ahead logs grow. The last models span a full cycle.
 _FIRST_MODELS = 10
 _LAST_MODELS = 50
 _KILLS = 5
@@ -43,53 +43,55 @@ Note = Callable[[str, float], None]
 def measure(note: Note, folder: Path, models: int, agent_count: int, agents_per_model: int) -> None:
     controllers = Controllers(folder)
     controllers.install_plugin()
-    # Each model has several leases, also the controllers' own model. The cluster has one more.
+    # Each model has several leases, including the controller model. The cluster has one more.
     leases = (models + 1) * more_leases.LEASES_PER_MODEL + 1
     with controllers as cluster:
         note("a fixed piece of work beside the reads, ms", pace.work_ms())
         for number in range(models):
-            began = time.monotonic()
+            start_time = time.monotonic()
             cluster.request(0, "POST", "/models/add", {"name": f"bench-{number}"})
-            took_ms = _ms_since(began)
+            elapsed_ms = _ms_since(start_time)
             if number < _FIRST_MODELS:
-                note("time to add one of the first models, ms", took_ms)
+                note("time to add one of the first models, ms", elapsed_ms)
             if number >= models - _LAST_MODELS:
-                note("time to add one of the last models, ms", took_ms)
+                note("time to add one of the last models, ms", elapsed_ms)
         cluster.until("all leases have a holder", lambda: cluster.held(0, 1, 2) == leases)
         time.sleep(_REST_SECONDS)
         for _ in range(_SAMPLES):
-            _idle(note, cluster)
+            _measure_idle(note, cluster)
         for _ in range(3):
-            _ask_status(note, cluster.state_dir(0))
+            _measure_status(note, cluster.state_dir(0))
         for _ in range(_KILLS):
             _kill_leader(note, cluster, leases)
         for number in range(_RESTARTS):
             # A restarted controller holds no leases. So restart the two followers in turn.
             _restart(note, cluster, (cluster.leader() + 1 + number % 2) % 3, models, leases)
         if agent_count:
-            used = [f"bench-{number}" for number in range(min(models, math.ceil(agent_count / agents_per_model)))]
-            agents.measure(note, cluster, folder / "agents", agent_count, used or ["controller"])
+            agent_models = [
+                f"bench-{number}" for number in range(min(models, math.ceil(agent_count / agents_per_model)))
+            ]
+            agents.measure(note, cluster, folder / "agents", agent_count, agent_models or ["controller"])
         note("a fixed piece of work beside the reads, ms", pace.work_ms())
 
 
-def _idle(note: Note, cluster: Controllers) -> None:
+def _measure_idle(note: Note, cluster: Controllers) -> None:
     note("processor time of idle controllers, % of a core", cluster.load(_IDLE_SECONDS))
     note("most memory of a controller, MB", max(cluster.peak_mb(n) for n in range(3)))
 
 
-def _ask_status(note: Note, state_dir: Path) -> None:
+def _measure_status(note: Note, state_dir: Path) -> None:
     command = [sys.executable, "-m", "controller.cli", "--state-dir", str(state_dir), "status"]
-    began = time.monotonic()
-    done = subprocess.run(
+    start_time = time.monotonic()
+    result = subprocess.run(
         command, capture_output=True, check=False, env={**os.environ, "PYTHONPATH": str(ROOT / "lib")}
     )
-    if done.returncode:
-        raise BenchError(f"hactl status failed: {done.stdout.decode()}{done.stderr.decode()}")
-    note("hactl status, ms", _ms_since(began))
+    if result.returncode:
+        raise BenchError(f"hactl status failed: {result.stdout.decode()}{result.stderr.decode()}")
+    note("hactl status, ms", _ms_since(start_time))
 
 
 def _kill_leader(note: Note, cluster: Controllers, leases: int) -> None:
-    """Kill the leader of the database, and start it again when the others have taken over its leases."""
+    """Kill the database leader, and restart it once the others have taken over its leases."""
     leader = cluster.leader()
     healthy = [n for n in range(3) if n != leader]
     before = cluster.lost(*healthy)
@@ -100,27 +102,27 @@ def _kill_leader(note: Note, cluster: Controllers, leases: int) -> None:
     cluster.settle(leader)
     cluster.until("the lease manager is running again", lambda: cluster.held(leader) >= 0)
     for n in healthy:
-        left = cluster.request(n, "GET", "/leases").get("least-seconds-left")
-        if left is not None:  # A controller that holds no lease renews none.
-            note("shortest time that a renewal had left, s", left)
+        seconds_left = cluster.request(n, "GET", "/leases").get("least-seconds-left")
+        if seconds_left is not None:  # A controller that holds no lease renews none.
+            note("shortest time that a renewal had left, s", seconds_left)
 
 
 def _restart(note: Note, cluster: Controllers, other: int, models: int, leases: int) -> None:
-    """Stop and start the controller `other`, which does not lead."""
+    """Stop and start the controller `other`, which is not the leader."""
     note("leases of a controller before its stop", cluster.held(other))
-    began = time.monotonic()
+    start_time = time.monotonic()
     cluster.stop(other)
-    note("stop of a controller, s", round(time.monotonic() - began, 2))
+    note("stop of a controller, s", round(time.monotonic() - start_time, 2))
     # All controllers share this machine's cores, so a take-over would slow down the start.
     running = [n for n in range(3) if n != other]
     cluster.until("all leases are taken over", lambda: cluster.held(*running) == leases)
-    began = time.monotonic()
+    start_time = time.monotonic()
     cluster.start(other)
-    note("start of a controller until it serves, s", round(time.monotonic() - began, 2))
+    note("start of a controller until it serves, s", round(time.monotonic() - start_time, 2))
     node = cluster.request(other, "GET", "/report")["manifolds"]["db-accessor"]["report"]
     note("of this, the work of the node and its databases, s", node["ready-seconds"])
     cluster.until("all model workers are running", lambda: _ready_models(cluster, other) == models + 1)
-    note("start of a controller until the workers of all models run, s", round(time.monotonic() - began, 2))
+    note("start of a controller until the workers of all models run, s", round(time.monotonic() - start_time, 2))
 
 
 def _ready_models(cluster: Controllers, n: int) -> int:
@@ -131,5 +133,5 @@ def _ready_models(cluster: Controllers, n: int) -> int:
     return sum(database.get("report", {}).get("waiting") == [] for database in databases)
 
 
-def _ms_since(began: float) -> float:
-    return round(1000 * (time.monotonic() - began), 1)
+def _ms_since(start_time: float) -> float:
+    return round(1000 * (time.monotonic() - start_time), 1)

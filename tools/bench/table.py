@@ -1,6 +1,6 @@
-"""What a run found -> the table that people read, in 80 columns. Pure.
+"""Formats a run's results as an 80-column table. Pure.
 
-The names in the JSON document are whole sentences, which programs rely on. Here, each has a short form below a heading.
+The JSON document uses long names, which programs rely on. The table shows a short form of each, under a heading.
 """
 
 from __future__ import annotations
@@ -123,27 +123,29 @@ _SIGNS: Final = {"at least": "≥", "at most": "≤", "less than": "<"}
 
 def table(document: Mapping[str, Any], verdicts: Sequence[Verdict]) -> Table:
     """Return all measures and ratios below their headings, each with its promise if there is one."""
-    found = {**document["measures"], **document["ratios"]}
-    promised = {verdict.promise.of: verdict for verdict in verdicts}
-    shown = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    shown.add_column("")
+    results = {**document["measures"], **document["ratios"]}
+    verdicts_by_name = {verdict.promise.of: verdict for verdict in verdicts}
+    output = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0))
+    output.add_column("")
     for name in ("median", "min", "max"):
-        shown.add_column(name, justify="right")
-    shown.add_column("promise")
-    shown.add_column("verdict")
-    for heading, names in _below_headings(found):
-        shown.add_row(f"[bold]{heading}[/]")
+        output.add_column(name, justify="right")
+    output.add_column("promise")
+    output.add_column("verdict")
+    for heading, names in _group_by_heading(results):
+        output.add_row(f"[bold]{heading}[/]")
         for name, short in names.items():
-            verdict = promised.get(name)
-            numbers = (_number(found[name][key]) for key in ("median", "min", "max"))
-            shown.add_row(f"  {short}", *numbers, *((_bound(verdict.promise), _word(verdict)) if verdict else ()))
-    return shown
+            verdict = verdicts_by_name.get(name)
+            numbers = (_number(results[name][key]) for key in ("median", "min", "max"))
+            output.add_row(
+                f"  {short}", *numbers, *((_bound(verdict.promise), _verdict_label(verdict)) if verdict else ())
+            )
+    return output
 
 
-def _below_headings(found: Mapping[str, object]) -> Iterator[tuple[str, Mapping[str, str]]]:
-    known = {name for names in HEADINGS.values() for name in names}
-    for heading, names in {**HEADINGS, OTHER: {name: name for name in found if name not in known}}.items():
-        if measured := {name: short for name, short in names.items() if name in found}:
+def _group_by_heading(results: Mapping[str, object]) -> Iterator[tuple[str, Mapping[str, str]]]:
+    listed_names = {name for names in HEADINGS.values() for name in names}
+    for heading, names in {**HEADINGS, OTHER: {name: name for name in results if name not in listed_names}}.items():
+        if measured := {name: short for name, short in names.items() if name in results}:
             yield heading, measured
 
 
@@ -155,7 +157,7 @@ def _number(value: float) -> str:
     return f"{value:.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def _word(verdict: Verdict) -> str:
+def _verdict_label(verdict: Verdict) -> str:
     if verdict.outcome == "not met":
         return "NOT MET"
     return "met*" if verdict.median_alone else verdict.outcome
@@ -175,16 +177,16 @@ def ending(document: Mapping[str, Any], verdicts: Sequence[Verdict]) -> Iterator
     for outcome in ("not measured", "not met"):
         for verdict in verdicts:
             if verdict.outcome == outcome:
-                yield f"{outcome}: {_full(verdict.promise.of)}"
-                yield f"  promised: {verdict.promise}; {_instead(verdict)}"
+                yield f"{outcome}: {_full_name(verdict.promise.of)}"
+                yield f"  promised: {verdict.promise}; {_describe_result(verdict)}"
 
 
-def _full(name: str) -> str:
+def _full_name(name: str) -> str:
     """Return the short name with its heading."""
     return next((f"{heading}, {names[name].strip()}" for heading, names in HEADINGS.items() if name in names), name)
 
 
-def _instead(verdict: Verdict) -> str:
+def _describe_result(verdict: Verdict) -> str:
     if verdict.value is not None:
         return f"measured: {verdict.value:g}"
     return verdict.excuse or "no reason was recorded"

@@ -1,1 +1,1 @@
-"""An application's reads and commits under TLS, beside PostgreSQL. docs/contribute/benchmark.md has the method."""
+"""Compares an application's reads and commits over TLS with PostgreSQL. See docs/contribute/benchmark.md."""

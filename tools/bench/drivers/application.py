@@ -1,4 +1,4 @@
-"""Times `workloads` on three members, and directly before or afterwards on PostgreSQL and on a plain file."""
+"""Times `workloads` on three members and, immediately before or after, on PostgreSQL and on a plain file."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def _at(subject: str, round_trip_ms: float) -> str:
 
 
 def measure(note: Note, folder: Path, plan: Plan) -> dict[str, str]:
-    """Pass each result to `note`. Return what was left out, with the reason. Raises BenchError."""
+    """Pass each result to `note`. Return what was skipped, with the reason. Raises BenchError."""
     skipped = {}
     for round_trip_ms in plan.round_trips_ms:
         if round_trip_ms and (problem := network.available()):
@@ -102,13 +102,13 @@ def _fill(target: Target, databases: Sequence[str]) -> None:
             workloads.fill(db, database)
 
 
-def _check_visits(target: Target, counted: Counter[str]) -> None:
-    """Raise BenchError unless the databases contain exactly the writes that the rates have counted."""
-    for database in counted.keys() & workloads.TABLES.keys():
+def _check_visits(target: Target, expected: Counter[str]) -> None:
+    """Raise BenchError unless the databases contain exactly the writes that were counted for the rates."""
+    for database in expected.keys() & workloads.TABLES.keys():
         with target.connect(database) as db:
             stored = workloads.count_visits(db)
-        if stored != counted[database]:
-            raise BenchError(f"{target.driver} stored {stored} of {counted[database]} visits in {database}")
+        if stored != expected[database]:
+            raise BenchError(f"{target.driver} stored {stored} of {expected[database]} visits in {database}")
 
 
 def ratios(values: Values, round_trips_ms: Sequence[float]) -> dict[str, dict[str, float]]:
@@ -149,8 +149,8 @@ def _workload_table(values: Values, round_trip_ms: float) -> Iterator[str]:
         cells = ["", ""]
         if multiple := _multiple(values, work, round_trip_ms):
             cells = [f"{multiple['median']:.2f}", f"{multiple['min']:.2f} to {multiple['max']:.2f}"]
-        of_file = _multiple(values, work, round_trip_ms, drivers=(FILE, OURS))
-        cells.append(f"{of_file['median']:.1f}" if of_file else "")
+        file_speedup = _multiple(values, work, round_trip_ms, drivers=(FILE, OURS))
+        cells.append(f"{file_speedup['median']:.1f}" if file_speedup else "")
         if ours:
             yield f"| {work} | {ours} | {theirs} | {' | '.join(cells)} |"
     yield ""

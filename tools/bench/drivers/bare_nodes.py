@@ -1,6 +1,6 @@
-"""Three nodes of libdqlite without our proxies, hooks and confirmations: the floor for our own cost.
+"""Runs three libdqlite nodes without our proxies, hooks and confirmations, as a baseline for our overhead.
 
-Run as a program, this is one node: `python -m bench.drivers.bare_nodes ID ADDRESS DIRECTORY`. It ends when stdin ends.
+`python -m bench.drivers.bare_nodes ID ADDRESS DIRECTORY` runs one node, which exits when stdin is closed.
 """
 
 from __future__ import annotations
@@ -37,19 +37,19 @@ int dqlite_node_start(void *node);
 def running(folder: Path) -> Iterator[SyncConnection]:
     """Yield a connection to the leader of three voters, with a database open."""
     hosts = {number: f"127.87.{os.getpid() % 250}.{10 + number}" for number in (1, 2, 3)}
-    with contextlib.ExitStack() as started:
+    with contextlib.ExitStack() as stack:
         for number, host in hosts.items():
             (directory := folder / f"bare-{number}").mkdir()
-            words = [sys.executable, "-m", __name__, str(number), f"{host}:{_PORT}", str(directory)]
-            node = started.enter_context(
-                subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT)
+            command = [sys.executable, "-m", __name__, str(number), f"{host}:{_PORT}", str(directory)]
+            node = stack.enter_context(
+                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT)
             )
             if node.stdout is None or not node.stdout.readline():
                 raise BenchError(f"bare libdqlite node {number} did not start")
-        # The node with id 1 founds the cluster, and leads it at once.
+        # The node with id 1 bootstraps the cluster, and becomes its leader immediately.
         stream = socket.create_connection((hosts[1], _PORT), _START_SECONDS)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        link = started.enter_context(contextlib.closing(SyncConnection(stream, hosts[1], None, lambda: hosts[1])))
+        link = stack.enter_context(contextlib.closing(SyncConnection(stream, hosts[1], None, lambda: hosts[1])))
         try:
             for number in (2, 3):
                 finish(
@@ -76,7 +76,7 @@ def _serve(number: int, address: bytes, directory: bytes) -> None:
         return
     print("ready", flush=True)
     sys.stdin.read()
-    os._exit(0)  # Python's own exit would unload the library under its threads.
+    os._exit(0)  # A normal exit would unload the library while its threads are running.
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A burst of writes from the tasks of one event loop, as when a controller hears from all its agents at once."""
+"""Sends a burst of writes from one event loop, as when all of a controller's agents report at the same time."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import psycopg
 import dbaccessor
 from bench.drivers import workloads
 
-# A connection of psycopg runs one statement at a time, so its tasks share a pool.
+# A psycopg connection runs one statement at a time, so the tasks share a pool.
 _POOL_SIZE: Final = 16
 
 _Visit = Callable[[int], Awaitable[object]]
@@ -22,30 +22,30 @@ _Visit = Callable[[int], Awaitable[object]]
 def writing(arguments: Mapping[str, Any]) -> Iterator[Callable[[], object]]:
     """Yield a function that sends one burst. `arguments` are those of psycopg's `connect`, or of ours."""
     connect = _connect_psycopg if "conninfo" in arguments else _connect_ours
-    opened = contextlib.AsyncExitStack()
+    stack = contextlib.AsyncExitStack()
     with asyncio.Runner() as loop:
         try:
-            visit = loop.run(connect(arguments, opened))
+            visit = loop.run(connect(arguments, stack))
             yield lambda: loop.run(_send_burst(visit))
         finally:
-            loop.run(opened.aclose())
+            loop.run(stack.aclose())
 
 
 async def _send_burst(visit: _Visit) -> None:
     await asyncio.gather(*(visit(item) for item in range(1, workloads.BURST_WRITES + 1)))
 
 
-async def _connect_ours(arguments: Mapping[str, Any], opened: contextlib.AsyncExitStack) -> _Visit:
-    db = await opened.enter_async_context(await dbaccessor.connect_async(**arguments))
+async def _connect_ours(arguments: Mapping[str, Any], stack: contextlib.AsyncExitStack) -> _Visit:
+    db = await stack.enter_async_context(await dbaccessor.connect_async(**arguments))
     return lambda item: db.execute(workloads.VISIT_SQL, (item,))
 
 
-async def _connect_psycopg(arguments: Mapping[str, Any], opened: contextlib.AsyncExitStack) -> _Visit:
+async def _connect_psycopg(arguments: Mapping[str, Any], stack: contextlib.AsyncExitStack) -> _Visit:
     sql = workloads.VISIT_SQL.replace("?", "%s").encode()
     idle: asyncio.Queue[psycopg.AsyncConnection[Any]] = asyncio.Queue()
     for _ in range(_POOL_SIZE):
         connection = await psycopg.AsyncConnection.connect(**arguments, autocommit=True)
-        idle.put_nowait(await opened.enter_async_context(connection))
+        idle.put_nowait(await stack.enter_async_context(connection))
 
     async def visit(item: int) -> None:
         db = await idle.get()

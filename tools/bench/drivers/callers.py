@@ -1,4 +1,4 @@
-"""The same two statements through each driver: a read of one row by its key, and an UPDATE that commits by itself."""
+"""Runs the same two statements through each driver: a read of one row by key, and an autocommit UPDATE."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _READ = "SELECT n FROM item WHERE id = ?"
 _WRITE = "UPDATE item SET n = n + 1 WHERE id = ?"
 _STATEMENT_SECONDS = 10
 
-# Repeats one statement for so many seconds, and returns how often a second it ran.
+# Repeats one statement for the given number of seconds, and returns the executions per second.
 Rate = Callable[[float], float]
 
 
@@ -38,11 +38,11 @@ class Caller(NamedTuple):
 @contextlib.contextmanager
 def async_api(arguments: Mapping[str, Any]) -> Iterator[Caller]:
     async def rate(call: Callable[[], Awaitable[object]], seconds: float) -> float:
-        count, began = 0, time.perf_counter()
-        while (taken := time.perf_counter() - began) < seconds:
+        count, start_time = 0, time.perf_counter()
+        while (elapsed := time.perf_counter() - start_time) < seconds:
             await call()
             count += 1
-        return count / taken
+        return count / elapsed
 
     with asyncio.Runner() as loop:
         db = loop.run(dbaccessor.connect_async(**arguments, database="bench"))
@@ -95,8 +95,8 @@ def _blocking(read: Callable[[], object], commit: Callable[[], object]) -> Calle
 
 
 def _rate(call: Callable[[], object], seconds: float) -> float:
-    count, began = 0, time.perf_counter()
-    while (taken := time.perf_counter() - began) < seconds:
+    count, start_time = 0, time.perf_counter()
+    while (elapsed := time.perf_counter() - start_time) < seconds:
         call()
         count += 1
-    return count / taken
+    return count / elapsed

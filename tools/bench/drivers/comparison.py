@@ -1,8 +1,8 @@
-"""Times one caller through each of our interfaces, psycopg and bare libdqlite, in turn and round after round.
+"""Times a single caller through each of our interfaces, psycopg and bare libdqlite, alternating over many rounds.
 
-Our drivers have local reads off, so that every statement passes the leader's proxy. Bare libdqlite gets the wire code
-of DB-API. It has no TLS, and its reads neither ask a voter nor refresh the schema. SQLAlchemy runs text statements
-with the isolation level AUTOCOMMIT.
+Local reads are disabled in our drivers, so that every statement goes through the leader's proxy. Bare libdqlite is
+driven by the DB-API's protocol code. It has no TLS, and its reads neither consult a voter nor refresh the schema.
+SQLAlchemy runs text statements with the AUTOCOMMIT isolation level.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ def name(work: str, driver: str) -> str:
 
 
 def measure(note: Callable[[str, float], None], folder: Path, rounds: int, seconds: float) -> dict[str, str]:
-    """Pass each result to `note`. Return what was left out, with the reason. Raises BenchError."""
+    """Pass each result to `note`. Return what was skipped, with the reason. Raises BenchError."""
     with contextlib.ExitStack() as stack:
         use = stack.enter_context
         running = use(servers.running(folder, use(network.loopback()), ["bench"]))
         arguments = {"directory": str(running.follower), "local_reads": False}
-        found = {
+        callers_by_driver = {
             "DB-API": use(callers.db_api(arguments)),
             "async API": use(callers.async_api(arguments)),
             "SQLAlchemy": use(callers.alchemy("dbaccessor:///bench", **arguments)),
             "bare libdqlite": callers.bare(use(bare_nodes.running(folder))),
         }
         if running.url is not None:
-            found["psycopg"] = use(callers.postgres(running.url))
-            found["SQLAlchemy+psycopg"] = use(callers.alchemy(running.url.replace(":", "+psycopg:", 1)))
+            callers_by_driver["psycopg"] = use(callers.postgres(running.url))
+            callers_by_driver["SQLAlchemy+psycopg"] = use(callers.alchemy(running.url.replace(":", "+psycopg:", 1)))
         for _ in range(rounds):
-            for driver, caller in found.items():
+            for driver, caller in callers_by_driver.items():
                 for work, rate in zip(WORK, caller, strict=True):
-                    rate(seconds / 4)  # This warms up.
+                    rate(seconds / 4)  # Warm up.
                     note(name(work, driver), round(rate(seconds), 1))
     return running.skipped
 

@@ -14,13 +14,13 @@ _MAX_CONNECTIONS: Final = 128
 
 
 def issue(folder: Path, members: Mapping[str, Path], databases: Sequence[str]) -> None:
-    """Write a client's folder for each database below `folder`, and its grant to each member.
+    """Write a client directory under `folder` for each database, and install its grant on every member.
 
-    `members` has each member's directory, by its address.
+    `members` maps each member's address to its directory.
     """
     tls_folders = [directory / cert_files.DIRECTORY for directory in members.values()]
     cluster_authority = (tls_folders[0] / cert_files.CA).read_text()
-    granted = []
+    issued_grants = []
     for database in databases:
         credential = signing.new_application_credential(datetime.datetime.now(datetime.UTC))
         contents = {
@@ -32,8 +32,8 @@ def issue(folder: Path, members: Mapping[str, Path], databases: Sequence[str]) -
         (folder / database).mkdir(parents=True)
         for name, content in contents.items():
             files.replace(folder / database / name, content.encode())
-        granted.append(
+        issued_grants.append(
             grants.Grant(database, credential.authority, max_mib=grants.MAX_MIB, max_connections=_MAX_CONNECTIONS)
         )
     for tls in tls_folders:
-        files.replace(tls / grants.FILE_NAME, grants.render(granted))
+        files.replace(tls / grants.FILE_NAME, grants.render(issued_grants))

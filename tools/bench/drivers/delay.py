@@ -1,6 +1,6 @@
-"""Carries packets between tun devices, each after the same delay. It stands in for netem, which many kernels lack.
+"""Forwards packets between tun devices with a fixed delay. It replaces netem, which many kernels lack.
 
-Run it as `python -m bench.drivers.delay SECONDS ADDRESS=DESCRIPTOR...`. It ends when stdin ends.
+Run it as `python -m bench.drivers.delay SECONDS ADDRESS=DESCRIPTOR...`. It exits when stdin is closed.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from collections.abc import Mapping
 from typing import Final
 
 MAX_PACKET_BYTES: Final = 65535
-_DESTINATION: Final = slice(16, 20)  # In the header of IPv4.
+_DESTINATION: Final = slice(16, 20)  # In the IPv4 header.
 
 
-def _carry(devices: Mapping[bytes, int], delay_seconds: float) -> None:
-    """`devices` has each machine's descriptor, by its packed address."""
+def _forward(devices: Mapping[bytes, int], delay_seconds: float) -> None:
+    """Forward packets until stdin is closed. `devices` maps each machine's packed address to its descriptor."""
     stdin = sys.stdin.fileno()
     watched = [stdin, *devices.values()]
     in_flight: collections.deque[tuple[float, int, bytes]] = collections.deque()
@@ -40,12 +40,13 @@ def _carry(devices: Mapping[bytes, int], delay_seconds: float) -> None:
 
 
 def _main(delay_seconds: str, *machines: str) -> None:
-    # A network does not wait for a free processor. Where this is not permitted, the measured round trip shows it.
+    # A real network does not wait for a free CPU. If real-time priority is not permitted, the measured round trip shows
+    # the effect.
     with contextlib.suppress(PermissionError):
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     pairs = (machine.split("=") for machine in machines)
     devices = {socket.inet_aton(address): int(descriptor) for address, descriptor in pairs}
-    _carry(devices, float(delay_seconds))
+    _forward(devices, float(delay_seconds))
 
 
 if __name__ == "__main__":

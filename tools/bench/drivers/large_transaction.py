@@ -66,9 +66,9 @@ def _insert_with_concurrent_writer(db: Any, other_db: Any) -> tuple[float, float
 
 
 def _time(db: Any, sql: str) -> float:
-    began = time.perf_counter()
+    start_time = time.perf_counter()
     db.execute(sql)
-    return time.perf_counter() - began
+    return time.perf_counter() - start_time
 
 
 def ratios(values: Mapping[str, Sequence[float]]) -> dict[str, dict[str, float]]:
@@ -87,7 +87,7 @@ def markdown(values: Mapping[str, Sequence[float]]) -> Iterator[str]:
     yield "|---|---|---|---|---|"
     for quantity in _THROUGHPUT, _WAIT:
         series = (values.get(name(quantity, driver)) for driver in (OURS, THEIRS))
-        cells = [f"{statistics.median(each):,.0f}" if each else "" for each in series]
+        cells = [f"{statistics.median(samples):,.0f}" if samples else "" for samples in series]
         ratio = ratios(values).get(name(quantity, f"{OURS} / {THEIRS}"))
         cells += [f"{ratio['median']:.2f}", f"{ratio['min']:.2f} to {ratio['max']:.2f}"] if ratio else ["", ""]
         yield f"| {quantity} | {' | '.join(cells)} |"

@@ -1,4 +1,4 @@
-"""The machines of a comparison: network namespaces without a route out, and with a chosen round trip between them."""
+"""Simulates the machines of a comparison: isolated network namespaces with a configurable round-trip time."""
 
 from __future__ import annotations
 
@@ -44,18 +44,18 @@ class Machine:
 
     @contextlib.contextmanager
     def entered(self) -> Iterator[None]:
-        """Put the sockets, threads and processes that this thread creates in the block on this machine."""
+        """Create this thread's sockets, threads and processes on this machine for the duration of the block."""
         if self.namespace is None:
             yield
             return
-        with _returning():
+        with _restoring_namespace():
             _check(_libc.setns(self.namespace, _CLONE_NEWNET))
             yield
 
 
 @dataclass(frozen=True)
 class Network:
-    """Three machines for the servers of both databases, and one for clients that are no members."""
+    """Three machines for both databases' servers, and one for clients that are not members."""
 
     servers: tuple[Machine, ...]
     client: Machine
@@ -65,16 +65,16 @@ class Network:
         with _bound_socket(self.client) as near, _bound_socket(self.servers[0]) as far:
             durations = []
             for _ in range(_PINGS):
-                began = time.perf_counter()
+                start_time = time.perf_counter()
                 for sender, receiver in (near, far), (far, near):
                     sender.sendto(b"ping", receiver.getsockname())
                     receiver.recv(16)
-                durations.append(time.perf_counter() - began)
+                durations.append(time.perf_counter() - start_time)
         return 1000 * statistics.median(durations)
 
 
 def available() -> str | None:
-    """Return why this user or machine cannot have a network with a delay, or None if it can."""
+    """Return why this user or machine cannot create a delayed network, or None if it can."""
     try:
         with _new_namespace(), _TUN.open("rb"):
             return None
@@ -92,22 +92,22 @@ def loopback() -> Iterator[Network]:
 
 @contextlib.contextmanager
 def delayed(round_trip_ms: float) -> Iterator[Network]:
-    """Yield machines between which each packet takes half of `round_trip_ms`. Ask `available` first."""
+    """Yield machines between which each packet takes half of `round_trip_ms`. Check `available` first."""
     with contextlib.ExitStack() as stack:
         machines = [Machine(f"10.91.0.{number}", stack.enter_context(_new_namespace())) for number in _NUMBERS]
         devices = {machine.address: stack.enter_context(_tun_device(machine)) for machine in machines}
-        words = [sys.executable, "-m", delay.__name__, str(round_trip_ms / 2 / 1000)]
-        words += [f"{address}={device}" for address, device in devices.items()]
-        stack.enter_context(subprocess.Popen(words, stdin=subprocess.PIPE, pass_fds=list(devices.values()), cwd=ROOT))
+        command = [sys.executable, "-m", delay.__name__, str(round_trip_ms / 2 / 1000)]
+        command += [f"{address}={device}" for address, device in devices.items()]
+        stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, pass_fds=list(devices.values()), cwd=ROOT))
         *servers, client = machines
         yield Network(tuple(servers), client)
 
 
 @contextlib.contextmanager
 def _new_namespace() -> Iterator[int]:
-    """Yield the descriptor of a namespace that has only loopback. It has no name, and so ends with its last user."""
+    """Yield the descriptor of a loopback-only namespace. It is unnamed, so it disappears with its last user."""
     with contextlib.ExitStack() as stack:
-        with _returning():
+        with _restoring_namespace():
             _check(_libc.unshare(_CLONE_NEWNET))
             namespace = stack.enter_context(_OWN_NAMESPACE.open("rb"))
             _ip("link set lo up")
@@ -122,35 +122,35 @@ def _tun_device(machine: Machine) -> Iterator[int]:
     with device:
         fcntl.ioctl(device, _TUNSETIFF, struct.pack("16sH22x", _DEVICE.encode(), _IFF_TUN | _IFF_NO_PI))
         with machine.entered():
-            # With packets as large as loopback's, the carrier uses little of the processors that the databases share.
+            # With the same MTU as loopback, the forwarder takes little CPU time from the databases.
             _ip(f"link set {_DEVICE} mtu {delay.MAX_PACKET_BYTES} up")
             _ip(f"address add {machine.address}/24 dev {_DEVICE}")
         yield device.fileno()
 
 
 @contextlib.contextmanager
-def _returning() -> Iterator[None]:
-    """Return this thread to its present namespace after the block."""
-    with _OWN_NAMESPACE.open("rb") as present:
-        _check(_libc.setns(present.fileno(), _CLONE_NEWNET))  # A thread that may not return must not leave.
+def _restoring_namespace() -> Iterator[None]:
+    """Return this thread to its current namespace after the block."""
+    with _OWN_NAMESPACE.open("rb") as original:
+        _check(_libc.setns(original.fileno(), _CLONE_NEWNET))  # Check first that the thread is allowed to return.
         try:
             yield
         finally:
-            _check(_libc.setns(present.fileno(), _CLONE_NEWNET))
+            _check(_libc.setns(original.fileno(), _CLONE_NEWNET))
 
 
 def _bound_socket(machine: Machine) -> socket.socket:
     with machine.entered():
-        bound = socket.socket(type=socket.SOCK_DGRAM)
-    bound.settimeout(_PING_SECONDS)
-    bound.bind((machine.address, 0))
-    return bound
+        udp_socket = socket.socket(type=socket.SOCK_DGRAM)
+    udp_socket.settimeout(_PING_SECONDS)
+    udp_socket.bind((machine.address, 0))
+    return udp_socket
 
 
 def _ip(command: str) -> None:
-    done = subprocess.run(["ip", *command.split()], capture_output=True, text=True, timeout=60, check=False)
-    if done.returncode:
-        raise BenchError(f"ip {command} failed: {done.stderr.strip()}")
+    result = subprocess.run(["ip", *command.split()], capture_output=True, text=True, timeout=60, check=False)
+    if result.returncode:
+        raise BenchError(f"ip {command} failed: {result.stderr.strip()}")
 
 
 def _check(result: int) -> None:

@@ -1,4 +1,4 @@
-"""A page of a blog that takes 20 queries through Django's models. Importing this module sets Django up."""
+"""Renders a blog page that takes 20 queries through Django's ORM. Importing this module sets up Django."""
 
 from __future__ import annotations
 

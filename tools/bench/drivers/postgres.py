@@ -1,4 +1,4 @@
-"""Runs PostgreSQL: a primary whose commits wait for one of two standbys, as a majority of three does."""
+"""Runs a PostgreSQL primary whose commits wait for one of two standbys, like a majority of three."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ _UNPACKED = ROOT / "build" / "postgresql"
 
 
 def _programs() -> Path | None:
-    """Return the folder of the installed server, or else of the one that `scripts/setup --bench` has unpacked."""
+    """Return the installed server's bin directory, or else the one that `scripts/setup --bench` unpacked."""
     roots = (Path("/"), _UNPACKED)
-    return next((found.parent for root in roots for found in root.glob("usr/lib/postgresql/*/bin/initdb")), None)
+    return next((initdb.parent for root in roots for initdb in root.glob("usr/lib/postgresql/*/bin/initdb")), None)
 
 
 def available() -> str | None:
@@ -46,12 +46,12 @@ def available() -> str | None:
 def running(folder: Path, machines: Sequence[Machine], *, tls: Path, databases: Sequence[str]) -> Iterator[str]:
     """Yield the primary's URL once both standbys are synchronous. Call it on a machine that reaches `machines`.
 
-    `tls` is the folder of a member's certificate.
+    `tls` is the directory that contains a member's certificate.
     """
     programs = _programs()
     assert programs is not None
     url = f"postgresql://bench@{machines[0].address}/postgres?sslmode=require"  # The standbys connect with it too.
-    with contextlib.ExitStack() as started:
+    with contextlib.ExitStack() as stack:
         for number, machine in enumerate(machines):
             directory = folder / f"postgres-{number}"
             if number == 0:
@@ -59,10 +59,10 @@ def running(folder: Path, machines: Sequence[Machine], *, tls: Path, databases: 
                 (directory / "pg_hba.conf").write_text(_TRUST)
             else:
                 _run(programs / "pg_basebackup", "-d", url, "-D", directory, "--write-recovery-conf", "-c", "fast")
-            words = [*_NOT_ROOT, str(programs / "postgres"), "-D", str(directory), *_settings(machine, tls)]
+            command = [*_NOT_ROOT, str(programs / "postgres"), "-D", str(directory), *_settings(machine, tls)]
             with directory.with_suffix(".log").open("wb") as log, machine.entered():
-                server = started.enter_context(subprocess.Popen(words, stdout=log, stderr=log, env=_environment()))
-            started.callback(server.send_signal, signal.SIGQUIT)
+                server = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log, env=_environment()))
+            stack.callback(server.send_signal, signal.SIGQUIT)
             _wait_for_standbys(url, count=number)
         with psycopg.connect(url, autocommit=True) as connection:
             for database in databases:
@@ -96,10 +96,10 @@ def _wait_for_standbys(url: str, count: int) -> None:
 
 
 def _run(program: Path, *arguments: str | Path) -> None:
-    words = [*_NOT_ROOT, str(program), *map(str, arguments)]
-    done = subprocess.run(words, capture_output=True, text=True, env=_environment(), timeout=60, check=False)
-    if done.returncode:
-        raise BenchError(f"{program.name} failed: {done.stderr.strip()}")
+    command = [*_NOT_ROOT, str(program), *map(str, arguments)]
+    result = subprocess.run(command, capture_output=True, text=True, env=_environment(), timeout=60, check=False)
+    if result.returncode:
+        raise BenchError(f"{program.name} failed: {result.stderr.strip()}")
 
 
 def _environment() -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""Runs both sides of a comparison under TLS: three members with the default options, and PostgreSQL."""
+"""Runs both sides of a comparison with TLS: three members with the default options, and PostgreSQL."""
 
 from __future__ import annotations
 
@@ -25,9 +25,11 @@ _START_SECONDS = 120
 
 
 class Servers(NamedTuple):
-    """`follower` is a follower's directory. `credentials` has a related application's folder for each database.
+    """The running servers of a comparison.
 
-    `url` leads to PostgreSQL's primary, unless `skipped` says why not.
+    `follower` is a follower's directory. `credentials` contains a related application's directory for each database.
+
+    `url` is that of PostgreSQL's primary, or None if `skipped` explains why PostgreSQL is not running.
     """
 
     follower: Path
@@ -84,9 +86,9 @@ def _start_members(
     options = ["--members", ",".join(machine.address for machine in directories), "--database", ",".join(databases)]
     options += ["--secret", str(secret / authority.FILE_NAME), "--log-level", "error"]
     for machine, directory in directories.items():
-        words = [sys.executable, "-m", "dbaccessor", "serve", str(directory), "--address", machine.address, *options]
+        command = [sys.executable, "-m", "dbaccessor", "serve", str(directory), "--address", machine.address, *options]
         with machine.entered():
-            member = stack.enter_context(subprocess.Popen(words))
+            member = stack.enter_context(subprocess.Popen(command))
         stack.callback(member.kill)
 
 

@@ -21,9 +21,9 @@ _ANSWER_SECONDS: Final = 120
 
 
 class Side:
-    """Starts its workers when a workload first needs them, and `stack` ends them.
+    """Runs workloads in worker processes, which are started on demand and killed by `stack`.
 
-    `visits` has the sum that the workers have added to the column `visits`, by database.
+    `visits` is the total that the workers have added to the `visits` column, by database.
     """
 
     def __init__(self, stack: contextlib.ExitStack, target: Target, machine: Machine) -> None:
@@ -34,25 +34,25 @@ class Side:
         self._workers: dict[int, subprocess.Popen[bytes]] = {}
 
     def rate(self, work: Workload, seconds: float) -> float:
-        """Return the operations a second. Raises BenchError."""
+        """Return the operations per second. Raises BenchError."""
         callers = [self._worker(number) for number in range(work.processes)]
         if work.beside_writer:
-            _order(self._worker(work.processes), workloads.BACKGROUND_WRITER, seconds)
-        began = time.perf_counter()
+            _send_workload(self._worker(work.processes), workloads.BACKGROUND_WRITER, seconds)
+        start_time = time.perf_counter()
         for caller in callers:
-            _order(caller, work, seconds)
+            _send_workload(caller, work, seconds)
         count = sum(map(self._read_count, callers))
-        taken_seconds = time.perf_counter() - began
+        elapsed_seconds = time.perf_counter() - start_time
         if work.beside_writer:
             self._read_count(self._worker(work.processes))
         self.visits[work.database] += count * workloads.VISITS.get(work.operation, 0)
-        return count / taken_seconds
+        return count / elapsed_seconds
 
     def _worker(self, number: int) -> subprocess.Popen[bytes]:
         if number not in self._workers:
-            words = [sys.executable, "-m", worker.__name__, json.dumps(self.target), str(number)]
+            command = [sys.executable, "-m", worker.__name__, json.dumps(self.target), str(number)]
             with self._machine.entered():
-                process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, cwd=ROOT)
+                process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, cwd=ROOT)
             self._workers[number] = self._stack.enter_context(process)
             self._stack.callback(process.kill)
         return self._workers[number]
@@ -67,7 +67,7 @@ class Side:
         return int(line)
 
 
-def _order(process: subprocess.Popen[bytes], work: Workload, seconds: float) -> None:
+def _send_workload(process: subprocess.Popen[bytes], work: Workload, seconds: float) -> None:
     assert process.stdin is not None
-    with contextlib.suppress(BrokenPipeError):  # The missing answer reports this.
+    with contextlib.suppress(BrokenPipeError):  # The missing response will report this.
         process.stdin.write(json.dumps([work, seconds]).encode() + b"\n")

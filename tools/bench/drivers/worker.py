@@ -1,6 +1,7 @@
 """One process of the application: `python -m bench.drivers.worker TARGET NUMBER`, with a `Target` in JSON.
 
-Each line of stdin has a workload and its seconds, in JSON. The answer is a line with the number of operations.
+Each line of stdin specifies a workload and its duration in seconds, in JSON. The response is a line with the number of
+operations.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ FILE: Final = "sqlite3"
 
 
 class _FileConnection(sqlite3.Connection):
-    """A connection to a plain file, with the method `transaction` of the other two drivers."""
+    """A connection to a plain file, with a `transaction` method like that of the other two drivers."""
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[None]:
@@ -39,9 +40,11 @@ class _FileConnection(sqlite3.Connection):
 
 
 class Target(NamedTuple):
-    """`place` is the primary's URL for psycopg, and a folder for sqlite3.
+    """The database that a worker connects to.
 
-    For our driver, it is a member's directory, or the folder of credentials.
+    `place` is the primary's URL for psycopg, and a directory for sqlite3.
+
+    For our driver, it is a member's directory or the credentials directory.
     """
 
     driver: str
@@ -57,7 +60,7 @@ class Target(NamedTuple):
         return {"directory": self.place, "database": database}
 
     def connect(self, database: str, *, on_leader: bool = False, named_rows: bool = False) -> contextlib.closing[Any]:
-        """Return a connection with autocommit. All drivers return tuples, or all return tuples with names."""
+        """Return an autocommit connection. With every driver, rows are tuples, or named rows if `named_rows` is set."""
         if self.driver == FILE:
             file = sqlite3.connect(
                 Path(self.place, f"{database}.sqlite"), isolation_level=None, factory=_FileConnection

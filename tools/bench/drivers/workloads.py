@@ -1,4 +1,4 @@
-"""What the application does: its databases, its operations, and the table of measures. Both sides get the same SQL."""
+"""Defines the benchmark application's databases, operations and workloads. Both sides run the same SQL."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 import psycopg
 
 BLOG: Final = "main"
-# The number of tables in the other databases. All work goes to the table `item`.
+# The number of tables in each of the other databases. All operations use the `item` table.
 TABLES: Final = {"narrow": 1, "wide": 300}
 PROCESSES: Final = 4
 THREADS: Final = 4
@@ -18,7 +18,7 @@ CREATED: Final = "created TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP"
 VISIT_SQL: Final = "UPDATE item SET visits = visits + 1 WHERE id = ?"
 
 _STEPS_OF_LONG_TRANSACTION: Final = 10
-# How much one call of an operation adds to the column `visits` of `item`.
+# How much one call of an operation adds to `item.visits`.
 VISITS: Final = {"visit": 1, "transact": 1, "transact_long": _STEPS_OF_LONG_TRANSACTION, "burst": BURST_WRITES}
 
 _ROWS_PER_WRITER: Final = 500
@@ -45,10 +45,12 @@ _READINGS: Final = [(n, f"unit number {n}", n / 7) for n in range(500)]
 
 
 class Workload(NamedTuple):
-    """`operation` is a method of `Operations`, "show_page" or "burst". Each thread of each process repeats it.
+    """One measured workload, whose `operation` is repeated by every thread of every process.
 
-    Our callers run beside a follower. With `on_leader`, they do not read its replica. With `is_remote`, they run on
-    another machine, as a related application does.
+    `operation` is a method of `Operations`, "show_page" or "burst".
+
+    Our callers run on a follower's host. With `on_leader`, they do not read from its replica. With `is_remote`, they
+    run on another machine, as a related application does.
     """
 
     operation: str
@@ -142,7 +144,7 @@ class Operations:
 
     def __init__(self, db: Any, writer: int) -> None:
         self._db = db
-        self._mark = "%s" if isinstance(db, psycopg.Connection) else "?"
+        self._placeholder = "%s" if isinstance(db, psycopg.Connection) else "?"
         self._items = range(1 + writer * _ROWS_PER_WRITER, 1 + (writer + 1) * _ROWS_PER_WRITER)
 
     def visit(self) -> None:
@@ -158,7 +160,7 @@ class Operations:
                 self._run_five_statements()
 
     def insert_many(self) -> None:
-        sql = "INSERT INTO reading (sensor, unit, value) VALUES (?, ?, ?)".replace("?", self._mark)
+        sql = "INSERT INTO reading (sensor, unit, value) VALUES (?, ?, ?)".replace("?", self._placeholder)
         with self._db.transaction():
             self._db.cursor().executemany(sql, _READINGS)
 
@@ -182,4 +184,4 @@ class Operations:
         run("UPDATE item SET score = ? WHERE id = ?", random.random(), other)
 
     def _run(self, sql: str, *values: object) -> Any:
-        return self._db.execute(sql.replace("?", self._mark), values)
+        return self._db.execute(sql.replace("?", self._placeholder), values)
