@@ -1,1 +1,1 @@
-"""The demo: real units form a cluster, and lose nothing through kills and a power cut. Not shipped with the charm."""
+"""The demo: real units form a cluster and survive kills and a power cut without data loss. Not in the charm."""

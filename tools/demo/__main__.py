@@ -50,37 +50,37 @@ def main(
     obstacle = prerequisites.problem()
     if obstacle and (keep or not quick):
         sys.exit(f"demo: {obstacle}\ndemo: you can still run scripts/demo --quick{', without --keep' if keep else ''}")
-    if problem := home and _occupied(home):
+    if problem := home and _check_home(home):
         sys.exit(f"demo: {problem}")
-    # SIGTERM ends the demo like SIGINT, with an exception, so that everything is cleaned up.
-    signal.signal(signal.SIGTERM, _interrupted)
+    # Make SIGTERM raise an exception, like SIGINT, so that everything is cleaned up.
+    signal.signal(signal.SIGTERM, _raise_interrupt)
     console = Console(highlight=False)
     findings = Findings()
     started = time.monotonic()
-    tells = Recording(teller(console))
-    told = b""
+    reporter = Recording(teller(console))
+    history_data = b""
     try:
-        deployment = _on_loopback(tells, obstacle) if obstacle else OnLocaljuju(tells, home)
-        told, advice = _play(deployment, tells, findings, quick, home)
+        deployment = _on_loopback(reporter, obstacle) if obstacle else OnLocaljuju(reporter, home)
+        history_data, advice = _run_demo(deployment, reporter, findings, quick, home)
     except KeyboardInterrupt:
         console.print("interrupted; all processes and files were cleaned up")
         raise typer.Exit(130) from None
     finally:
-        results = {json_file: (json.dumps(as_data(findings), indent=2) + "\n").encode(), history_file: told}
-        if html_file is not None and told:
-            results[html_file] = _drawn(html_file, told, tells.marks, findings).encode()
-        written = [result_file.save(console, path, content) for path, content in results.items() if path is not None]
+        results = {json_file: (json.dumps(as_data(findings), indent=2) + "\n").encode(), history_file: history_data}
+        if html_file is not None and history_data:
+            results[html_file] = _render_report(html_file, history_data, reporter.marks, findings).encode()
+        saved = [result_file.save(console, path, content) for path, content in results.items() if path is not None]
     console.print()
     console.print(as_table(findings))
     verdict = "all checks passed" if findings.ok else "SOME CHECKS FAILED"
     console.print(f"{verdict}; total time {time.monotonic() - started:.0f} s")
     if advice:
         print(advice)
-    raise typer.Exit(0 if findings.ok and all(written) else 1)
+    raise typer.Exit(0 if findings.ok and all(saved) else 1)
 
 
-def _occupied(home: Path) -> str | None:
-    """Return why no run can be kept in this home, or None."""
+def _check_home(home: Path) -> str | None:
+    """Return why `--keep` cannot use this home directory, or None."""
     try:
         if not homes.Home(home).is_locked():
             return None
@@ -93,12 +93,12 @@ def _localjuju(home: Path) -> str:
     return next_steps.program(ROOT / "scripts/localjuju", Path.cwd(), home, os.environ)
 
 
-def _drawn(path: Path, told: bytes, marks: Sequence[Mark], findings: Findings) -> str:
-    drawn = picture.svg(history.parse(told), marks)
-    return drawn if path.suffix.lower() == ".svg" else picture.page(drawn, as_data(findings))
+def _render_report(path: Path, history_data: bytes, marks: Sequence[Mark], findings: Findings) -> str:
+    svg = picture.svg(history.parse(history_data), marks)
+    return svg if path.suffix.lower() == ".svg" else picture.page(svg, as_data(findings))
 
 
-def _on_loopback(tells: Teller, obstacle: str) -> Deployment:
+def _on_loopback(reporter: Teller, obstacle: str) -> Deployment:
     print(
         f"demo: running on loopback addresses, without the charm's hooks or separate machines. Reason: {obstacle}",
         flush=True,
@@ -106,50 +106,50 @@ def _on_loopback(tells: Teller, obstacle: str) -> Deployment:
     sys.path[:0] = [str(ROOT / "src"), str(ROOT / "tests/support")]
     from demo.on_loopback import OnLoopback
 
-    return OnLoopback(tells)
+    return OnLoopback(reporter)
 
 
-def _play(
-    deployment: Deployment, tells: Teller, findings: Findings, quick: bool, home: Path | None
+def _run_demo(
+    deployment: Deployment, reporter: Teller, findings: Findings, quick: bool, home: Path | None
 ) -> tuple[bytes, str | None]:
     """Run the demo. Return the writer's history, and what to type next if the units stay in `home`."""
     advice = None
     localjuju = deployment if isinstance(deployment, OnLocaljuju) else None
     try:
-        with Stage(tells, deployment) as stage:
+        with Stage(reporter, deployment) as stage:
             story = (
-                FullStory(stage, tells, findings, localjuju)
+                FullStory(stage, reporter, findings, localjuju)
                 if localjuju and not quick
-                else Story(stage, tells, findings)
+                else Story(stage, reporter, findings)
             )
             try:
                 story.tell()
                 if home:
                     advice = next_steps.text(_localjuju(home), *story.grow_again())
             except Failed as failed:
-                _note(tells, findings, "the demo runs to completion", failed)
+                _record_failure(reporter, findings, "the demo runs to completion", failed)
                 for line in stage.evidence():
-                    tells.say(line)
+                    reporter.say(line)
             try:
-                if stage.attempts():  # After a failed deploy, there is no database to ask.
+                if stage.attempts():  # After a failed deploy, there is no database to query.
                     story.count_rows()
             except Failed as failed:
-                _note(tells, findings, "every row can be read back", failed)
+                _record_failure(reporter, findings, "every row can be read back", failed)
             if advice and localjuju:
                 localjuju.keep()
             return stage.history(), advice
     except Failed as failed:
-        _note(tells, findings, "localjuju starts", failed)
+        _record_failure(reporter, findings, "localjuju starts", failed)
         return b"", None
 
 
-def _note(tells: Teller, findings: Findings, name: str, failed: Failed) -> None:
+def _record_failure(reporter: Teller, findings: Findings, name: str, failed: Failed) -> None:
     check = Check(name, False, str(failed))
     findings.checks.append(check)
-    tells.check(check)
+    reporter.check(check)
 
 
-def _interrupted(*_: object) -> NoReturn:
+def _raise_interrupt(*_: object) -> NoReturn:
     raise KeyboardInterrupt
 
 

@@ -1,4 +1,4 @@
-"""What the story asks of the place where its controllers run: localjuju, or loopback addresses."""
+"""The interface that the demo needs from the environment that runs its controllers: localjuju or loopback."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _COMMAND_SECONDS = 180.0
 
 
 class Failed(Exception):
-    """A step of the demo has failed. The text says what was expected, and what was found instead."""
+    """A demo step failed. The message says what was expected and what was found instead."""
 
 
 class Unit(NamedTuple):
@@ -52,7 +52,7 @@ class Deployment(Protocol):
         """Run hactl on the unit, and return its output."""
 
     def inside(self, command: Sequence[str]) -> list[str]:
-        """Return the command line that runs `command` where it reaches the units."""
+        """Return the command line that runs `command` in a network from which the units are reachable."""
 
     def units(self) -> dict[str, Unit]: ...
 
@@ -69,7 +69,7 @@ class Deployment(Protocol):
         """Return the path at which this process reaches the unit's state directory."""
 
     def tls_dir(self, unit: str) -> Path:
-        """Return the path at which a command of `inside` reaches the unit's certificates."""
+        """Return the path of the unit's certificates, as seen by a command run through `inside`."""
 
     def service_started(self, unit: str) -> float:
         """Return when the unit's controllerd was started, on CLOCK_MONOTONIC."""
@@ -80,7 +80,7 @@ class Deployment(Protocol):
 def run(command: Sequence[str], what: str) -> str:
     """Run a command, and return its output. Raises Failed."""
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command,
             capture_output=True,
             text=True,
@@ -91,9 +91,9 @@ def run(command: Sequence[str], what: str) -> str:
         )
     except subprocess.TimeoutExpired as error:
         raise Failed(f"{what} timed out after {_COMMAND_SECONDS:g} s") from error
-    if done.returncode:
-        raise Failed(f"{what} failed: {done.stderr.strip() or done.stdout.strip()}")
-    return done.stdout
+    if result.returncode:
+        raise Failed(f"{what} failed: {result.stderr.strip() or result.stdout.strip()}")
+    return result.stdout
 
 
 def unit_number(unit: str) -> int:

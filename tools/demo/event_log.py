@@ -1,4 +1,4 @@
-"""Compares the cluster's own history with what the demo has seen from outside. Pure."""
+"""Compares the cluster's event history with what the demo observed from outside. Pure."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ from collections.abc import Iterable, Sequence
 
 
 def missing(texts: Sequence[str], leaders: Iterable[str], members: Iterable[str]) -> list[str]:
-    """Return the events that these texts of `hactl history` lack. The leaders must come in their order."""
+    """Return the events that are missing from these `hactl history` lines. Leaders must appear in order."""
     recorded = iter(text.split()[1] for text in texts if text.split()[2:3] in (["leads"], ["leads,"]))
-    lacking = [f"controller {leader} leads" for leader, _ in itertools.groupby(leaders) if leader not in recorded]
-    wanted = [*(f"controller {member} joined" for member in members), "forced reconfiguration"]
-    return lacking + [event for event in wanted if not any(event in text for text in texts)]
+    missing_leaders = [
+        f"controller {leader} leads" for leader, _ in itertools.groupby(leaders) if leader not in recorded
+    ]
+    expected = [*(f"controller {member} joined" for member in members), "forced reconfiguration"]
+    return missing_leaders + [event for event in expected if not any(event in text for text in texts)]

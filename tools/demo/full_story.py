@@ -1,4 +1,4 @@
-"""The long form of the demo, whose further chapters need localjuju's machines, cloud and hooks."""
+"""The full version of the demo, whose extra chapters need localjuju's machines, cloud and hooks."""
 
 from __future__ import annotations
 
@@ -29,17 +29,17 @@ class FullStory(Story):
     def tell(self) -> None:
         """Run all chapters. If one cannot continue, its Failed is raised and the others are skipped."""
         for chapter in (
-            self._one_unit,
-            self._three_units,
+            self._deploy_one_unit,
+            self._scale_to_three,
             self._kill_the_leader,
-            self._machines,
-            self._agents_and_a_client,
+            self._kill_provisioner,
+            self._kill_connected_controller,
             self._power_cut,
-            self._two_addresses,
-            self._five_units,
-            self._shrink_in_order,
-            self._lose_two_at_once,
-            self._history,
+            self._add_ambiguous_unit,
+            self._scale_to_five,
+            self._scale_down,
+            self._lose_two_units,
+            self._check_history,
         ):
             chapter()
 
@@ -48,17 +48,17 @@ class FullStory(Story):
         gaps: list[float] = []
         for count in range(1, _KILLS + 1):
             leader = self._waits.settled_leader()
-            begun = time.monotonic()
+            start_time = time.monotonic()
             self._localjuju.juju("kill", leader)
             self._waits.until_written_after(time.monotonic())
             self._waits.until_healthy(leader)
-            gap = self._gap_ms(begun)
+            gap = self._gap_ms(start_time)
             gaps.append(gap)
             self._teller.say(f"kill {count}: writes paused for {gap:.0f} ms; {leader} has rejoined")
         self._findings.failover_ms = gaps
-        self._holds("writes resume and the killed controller rejoins", f"longest write outage {max(gaps):.0f} ms")
+        self._record_pass("writes resume and the killed controller rejoins", f"longest write outage {max(gaps):.0f} ms")
 
-    def _machines(self) -> None:
+    def _kill_provisioner(self) -> None:
         self._teller.chapter("Kill the controller that is provisioning machines")
         unit = min(self._stage.units(), key=unit_number)
         self._localjuju.hactl(unit, "controller-config", f"local-provider={self._localjuju.cloud()}")
@@ -67,76 +67,85 @@ class FullStory(Story):
         first = machine_log.askers(self._localjuju.cloud_log())[-1]
         victim = self._stage.unit_of(_controller(first))
         self._teller.say(f"{first} is provisioning the machines, on {victim}")
-        begun = time.monotonic()
+        start_time = time.monotonic()
         self._localjuju.juju("kill", victim)
-        successor = self._until_taken_over(begun)
-        took = self._findings.takeover_s = round(successor.at - begun, 2)
-        self._holds(
+        successor = self._until_taken_over(start_time)
+        elapsed = self._findings.takeover_s = round(successor.at - start_time, 2)
+        self._record_pass(
             "another controller takes over provisioning",
-            f"{successor.who} called the cloud {took:.1f} s after the kill",
+            f"{successor.who} called the cloud {elapsed:.1f} s after the kill",
         )
-        asked = next(u for u in sorted(self._stage.units(), key=unit_number) if u != victim)
+        survivor = next(u for u in sorted(self._stage.units(), key=unit_number) if u != victim)
         self._stage.until(
-            f"{_MACHINES} machines to start", lambda: self._waits.started(asked, _MACHINES), RECOVER_SECONDS + _MACHINES
+            f"{_MACHINES} machines to start",
+            lambda: self._waits.started(survivor, _MACHINES),
+            RECOVER_SECONDS + _MACHINES,
         )
         lives = machine_log.lives(self._localjuju.cloud_log())
         doubled = machine_log.doubled(lives)
-        there = self._findings.machines = sum(life.ended is None for life in lives)
+        running_count = self._findings.machines = sum(life.ended is None for life in lives)
         self._check(
             "the cloud's log shows exactly one instance per machine",
-            not doubled and there == len(lives) == _MACHINES,
-            "; ".join(doubled) or f"{len(lives)} created, {there} running",
+            not doubled and running_count == len(lives) == _MACHINES,
+            "; ".join(doubled) or f"{len(lives)} created, {running_count} running",
         )
-        self._localjuju.hactl(asked, "remove-machine", *map(str, range(_MACHINES)))
+        self._localjuju.hactl(survivor, "remove-machine", *map(str, range(_MACHINES)))
         self._stage.until("the machines to be removed", self._no_instance, RECOVER_SECONDS + _MACHINES)
         self._waits.until_healthy(victim)
 
-    def _agents_and_a_client(self) -> None:
+    def _kill_connected_controller(self) -> None:
         self._teller.chapter("Kill a controller that agents and a client are using")
         unit = min(self._stage.units(), key=unit_number)
         visitors = self._stage.visitors
         self._stage.register_client(unit)
-        hers = self._waits.until_logged_in()
+        client_controller = self._waits.until_logged_in()
         machines: list[int] = []
         # Agents choose controllers at random. Add more until one is connected to the client's controller.
-        while len(machines) < _AGENTS or hers not in controllers_of(visitors.agents()):
+        while len(machines) < _AGENTS or client_controller not in controllers_of(visitors.agents()):
             if len(machines) == _MAX_AGENTS:
-                raise Failed(f"none of the {_MAX_AGENTS} agents connected to controller {hers}")
+                raise Failed(f"none of the {_MAX_AGENTS} agents connected to controller {client_controller}")
             machines.append(self._stage.add_agent(unit))
             self._stage.until("the agent to connect", self._waits.all_connected, RECOVER_SECONDS)
         before = visitors.agents()
-        cut = [n for n, (controller, _) in enumerate(before) if controller == hers]
-        self._teller.say(f"the client and {len(cut)} of {len(before)} agents are connected to controller {hers}")
-        begun = time.monotonic()
-        self._localjuju.juju("kill", self._stage.unit_of(hers))
-        let_in = self._waits.until_logged_in()
-        self._holds(
-            "the client logs in again", f"to controller {let_in}, {time.monotonic() - begun:.1f} s after the kill"
+        affected = [n for n, (controller, _) in enumerate(before) if controller == client_controller]
+        self._teller.say(
+            f"the client and {len(affected)} of {len(before)} agents are connected to controller {client_controller}"
+        )
+        start_time = time.monotonic()
+        self._localjuju.juju("kill", self._stage.unit_of(client_controller))
+        new_controller = self._waits.until_logged_in()
+        self._record_pass(
+            "the client logs in again",
+            f"to controller {new_controller}, {time.monotonic() - start_time:.1f} s after the kill",
         )
 
-        def all_again() -> tuple[bool, str]:
+        def all_reconnected() -> tuple[bool, str]:
             now = visitors.agents()
-            back = [n for n in cut if now[n][0] and now[n][1] > before[n][1]]
-            return len(back) == len(cut) and all(c for c, _ in now), f"{len(back)} of {len(cut)} have reconnected"
+            moved = [n for n in affected if now[n][0] and now[n][1] > before[n][1]]
+            return len(moved) == len(affected) and all(
+                c for c, _ in now
+            ), f"{len(moved)} of {len(affected)} have reconnected"
 
-        self._stage.until("the agents to reconnect", all_again, RECOVER_SECONDS)
-        self._holds("the agents reconnect", f"{len(cut)} reconnected within {time.monotonic() - begun:.1f} s")
+        self._stage.until("the agents to reconnect", all_reconnected, RECOVER_SECONDS)
+        self._record_pass(
+            "the agents reconnect", f"{len(affected)} reconnected within {time.monotonic() - start_time:.1f} s"
+        )
         visitors.end()
-        self._localjuju.hactl(self._stage.unit_of(let_in), "remove-machine", *map(str, machines))
-        self._waits.until_healthy(self._stage.unit_of(hers))
+        self._localjuju.hactl(self._stage.unit_of(new_controller), "remove-machine", *map(str, machines))
+        self._waits.until_healthy(self._stage.unit_of(client_controller))
 
     def _power_cut(self) -> None:
         self._teller.chapter("Cut the power to all three machines")
-        cut = time.monotonic()
+        cut_at = time.monotonic()
         self._localjuju.juju("restart-all")
-        dark = time.monotonic()
-        back = self._waits.until_written_after(dark)
+        restarted_at = time.monotonic()
+        resumed_at = self._waits.until_written_after(restarted_at)
         self._waits.until_active(3, are_new=False)
         self._waits.until_healthy(f"{APP}/0")
-        self._findings.power_cut_s = round(back - cut, 2)
-        self._holds("the cluster recovers from a power cut", f"writes resumed after {back - cut:.1f} s")
+        self._findings.power_cut_s = round(resumed_at - cut_at, 2)
+        self._record_pass("the cluster recovers from a power cut", f"writes resumed after {resumed_at - cut_at:.1f} s")
 
-    def _two_addresses(self) -> None:
+    def _add_ambiguous_unit(self) -> None:
         self._teller.chapter("Add a unit with two candidate addresses")
         before = set(self._stage.units())
         self._localjuju.add_unit_without_address()
@@ -150,71 +159,73 @@ class FullStory(Story):
         )
         self._localjuju.supply_address(new)
         self._waits.until_active(4)
-        self._holds("the unit recovers once its endpoint is bound", f"{new} is active")
+        self._record_pass("the unit recovers once its endpoint is bound", f"{new} is active")
 
-    def _five_units(self) -> None:
+    def _scale_to_five(self) -> None:
         self._teller.chapter("Scale up to five units")
         self._localjuju.juju("add-unit", APP)
         self._waits.until_active(5)
         self._waits.until_roles("3 voters and 2 stand-bys", {"voter": 3, "stand-by": 2})
-        self._holds("five units form 3 voters and 2 stand-bys", describe_roles(self._stage.roles()))
+        self._record_pass("five units form 3 voters and 2 stand-bys", describe_roles(self._stage.roles()))
 
-    def _shrink_in_order(self) -> None:
+    def _scale_down(self) -> None:
         self._teller.chapter("Scale down to one unit, one at a time")
-        # In this order, the leader and the unit that founded the cluster leave, too.
+        # This order also removes the leader and the unit that bootstrapped the cluster.
         for unit in sorted(self._stage.units(), key=unit_number)[:-1]:
-            begun = time.monotonic()
-            left = len(self._stage.units()) - 1
+            start_time = time.monotonic()
+            remaining = len(self._stage.units()) - 1
             self._localjuju.juju("remove-unit", unit)
             self._stage.until(f"{unit} to be removed", self._waits.gone(unit), HOOKS_SECONDS)
             self._stage.until(
-                f"the cluster to have {left} members", functools.partial(self._waits.members, left), RECOVER_SECONDS
+                f"the cluster to have {remaining} members",
+                functools.partial(self._waits.members, remaining),
+                RECOVER_SECONDS,
             )
             self._waits.until_written_after(time.monotonic())
-            gap = history.gap_ms(self._stage.attempts(), history.Outage(begun, time.monotonic())) or 0.0
+            gap = history.gap_ms(self._stage.attempts(), history.Outage(start_time, time.monotonic())) or 0.0
             self._teller.say(f"{unit} left; writes paused for at most {gap:.0f} ms")
         self._waits.until_active(1, are_new=False)
         self._waits.until_roles("one voter", {"voter": 1})
-        self._holds("scaling down leaves one voter that accepts writes", describe_roles(self._stage.roles()))
+        self._record_pass("scaling down leaves one voter that accepts writes", describe_roles(self._stage.roles()))
 
-    def _lose_two_at_once(self) -> None:
+    def _lose_two_units(self) -> None:
         self._teller.chapter("Scale up to three units, then lose two together")
-        self._go_on_alone(*self._grow_to_three())
+        self._continue_alone(*self._grow_to_three())
 
-    def _history(self) -> None:
+    def _check_history(self) -> None:
         self._teller.chapter("Check the cluster's event history")
-        unit, seen = min(self._stage.units()), self._stage.events("members")
+        unit, observations = min(self._stage.units()), self._stage.events("members")
         hactl = ("exec", "--unit", unit, "--", "hactl", "history", "--limit", "1000")
         events = json.loads(self._localjuju.juju(*hactl, "--format", "json"))["events"]
         for event in events:
             if event["kind"] in ("leader", "member", "epoch"):
                 self._teller.say(f"{event['time'][11:19]}  {event['text']}")
-        leaders = [each["leader"] for each in seen if each["leader"] is not None]
-        joined = sorted({member for each in seen for member in each["roles"]} - {leaders[0]})
-        lacking = event_log.missing([event["text"] for event in events], leaders, joined)
+        leaders = [observation["leader"] for observation in observations if observation["leader"] is not None]
+        joined = sorted({member for observation in observations for member in observation["roles"]} - {leaders[0]})
+        missing = event_log.missing([event["text"] for event in events], leaders, joined)
         self._check(
             "the history records every leader, every join and the forced reconfiguration",
-            not lacking,
-            f"missing: {'; '.join(lacking)}" if lacking else f"{len(events)} events",
+            not missing,
+            f"missing: {'; '.join(missing)}" if missing else f"{len(events)} events",
         )
 
     def _until_taken_over(self, moment: float) -> machine_log.Takeover:
         """Wait until another controller sends a request to the cloud."""
-        found: list[machine_log.Takeover] = []
+        takeovers: list[machine_log.Takeover] = []
 
-        def fact() -> tuple[bool, str]:
-            if (taken := machine_log.takeover(self._localjuju.cloud_log(), moment)) is not None:
-                found.append(taken)
-            return bool(found), "no other controller has called the cloud yet"
+        def condition() -> tuple[bool, str]:
+            if (takeover := machine_log.takeover(self._localjuju.cloud_log(), moment)) is not None:
+                takeovers.append(takeover)
+            return bool(takeovers), "no other controller has called the cloud yet"
 
-        self._stage.until("another controller to take over", fact, RECOVER_SECONDS)
-        return found[-1]
+        self._stage.until("another controller to take over", condition, RECOVER_SECONDS)
+        return takeovers[-1]
 
     def _no_instance(self) -> tuple[bool, str]:
-        there = sum(life.ended is None for life in machine_log.lives(self._localjuju.cloud_log()))
-        return there == 0, f"{there} instances remain"
+        running_count = sum(life.ended is None for life in machine_log.lives(self._localjuju.cloud_log()))
+        return running_count == 0, f"{running_count} instances remain"
 
 
 def _controller(asker: str) -> str:
-    """Return the controller's id from a text like "controller 2, token 1.7"."""
+    """Extract the controller id from a string such as "controller 2, token 1.7"."""
     return asker.split()[1].rstrip(",")

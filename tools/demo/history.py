@@ -1,7 +1,7 @@
 """Compares the writer's history with the rows that the database has at the end. Pure.
 
-Each row's number is used for one attempt only. So the database must have every acknowledged number, and no refused one.
-It may have an indefinite one or not. Each row counts how often it was applied, which must be once.
+Each row number is used for one attempt only, so the database must contain every acknowledged number and no rejected
+one. An indefinite one may or may not be present. Each row counts how many times it was applied, which must be once.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ class Verdict:
 
     @property
     def wrong(self) -> dict[str, tuple[int, ...]]:
-        named = {
+        problems = {
             "acknowledged but missing": self.lost,
             "rejected but present": self.ghosts,
             "applied more than once": self.repeated,
             "present but never sent": self.unknown,
         }
-        return {what: numbers for what, numbers in named.items() if numbers}
+        return {what: numbers for what, numbers in problems.items() if numbers}
 
 
 def line(event: str, **facts: Any) -> bytes:
@@ -58,8 +58,8 @@ def line(event: str, **facts: Any) -> bytes:
 
 def parse(text: bytes) -> list[dict[str, Any]]:
     """Return the events in all complete lines. If the writer was killed, the last line may be incomplete."""
-    whole, _, _ = text.rpartition(b"\n")
-    return [json.loads(text) for text in whole.split(b"\n") if text]
+    complete_lines, _, _ = text.rpartition(b"\n")
+    return [json.loads(text) for text in complete_lines.split(b"\n") if text]
 
 
 def attempts(events: Iterable[Mapping[str, Any]]) -> list[Attempt]:
@@ -80,8 +80,8 @@ def judge(made: Sequence[Attempt], rows: Mapping[int, int]) -> Verdict:
     if len(outcome) != len(made):
         raise ValueError("a row number was used for two attempts, so its row cannot be checked")
     numbers: dict[str, list[int]] = {"acknowledged": [], "refused": [], "indefinite": []}
-    for number, came in outcome.items():
-        numbers[came].append(number)
+    for number, result in outcome.items():
+        numbers[result].append(number)
     return Verdict(
         acknowledged=len(numbers["acknowledged"]),
         refused=len(numbers["refused"]),
@@ -96,7 +96,7 @@ def judge(made: Sequence[Attempt], rows: Mapping[int, int]) -> Verdict:
 
 @dataclass(frozen=True)
 class Outage:
-    """One disturbance: its beginning, and the end of the time in which its effects count."""
+    """One disruption: when it began, and the end of the period in which its effects are counted."""
 
     begun: float
     ended: float
@@ -108,8 +108,8 @@ def gap_ms(made: Iterable[Attempt], outage: Outage) -> float | None:
     This is the time between two acknowledgements, as the writer saw them. The first of them may be older than the
     outage.
     """
-    done = sorted(a.done for a in made if a.outcome == "acknowledged" and a.done <= outage.ended)
-    gaps = [b - a for a, b in itertools.pairwise(done) if b >= outage.begun]
+    acknowledged_at = sorted(a.done for a in made if a.outcome == "acknowledged" and a.done <= outage.ended)
+    gaps = [b - a for a, b in itertools.pairwise(acknowledged_at) if b >= outage.begun]
     return round(max(gaps) * 1000, 1) if gaps else None
 
 

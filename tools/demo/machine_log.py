@@ -1,6 +1,6 @@
-"""Derives the lives of instances, and takeovers by other controllers, from the cloud's log. Pure.
+"""Derives instance lifetimes and controller takeovers from the cloud's log. Pure.
 
-The log shows what really ran, whatever the controllers believe, because the cloud itself writes it.
+The cloud writes this log itself, so it shows what actually ran, regardless of what the controllers believe.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Life:
 
 @dataclass(frozen=True)
 class Takeover:
-    """A controller's first request to the cloud after the death of another one: the sender, and the time."""
+    """The first request to the cloud by a controller after another one died: its sender and its time."""
 
     who: str
     at: float
@@ -35,14 +35,14 @@ class Takeover:
 
 def lives(log: Iterable[Mapping[str, Any]]) -> tuple[Life, ...]:
     """Return all instances that have ever existed, in the order in which they started."""
-    found: dict[str, Life] = {}
+    by_instance: dict[str, Life] = {}
     for event in log:
         if event["event"] == _BEGIN:
-            found[event["instance"]] = Life(event["uuid"], event["instance"], event["at"])
+            by_instance[event["instance"]] = Life(event["uuid"], event["instance"], event["at"])
         elif event["event"] in _ENDS:
-            begun = found[event["instance"]]
-            found[event["instance"]] = Life(begun.uuid, begun.instance, begun.begun, event["at"], event["event"])
-    return tuple(found.values())
+            life = by_instance[event["instance"]]
+            by_instance[event["instance"]] = Life(life.uuid, life.instance, life.begun, event["at"], event["event"])
+    return tuple(by_instance.values())
 
 
 def doubled(all_lives: Iterable[Life]) -> list[str]:
@@ -54,8 +54,8 @@ def doubled(all_lives: Iterable[Life]) -> list[str]:
     for life in all_lives:
         by_uuid.setdefault(life.uuid, []).append(life)
     problems = []
-    for uuid, each in by_uuid.items():
-        for first, second in itertools.pairwise(sorted(each, key=lambda life: life.begun)):
+    for uuid, machine_lives in by_uuid.items():
+        for first, second in itertools.pairwise(sorted(machine_lives, key=lambda life: life.begun)):
             if first.ended is None or first.ended > second.begun:
                 problems.append(f"{uuid} had two instances at the same time: {first.instance} and {second.instance}")
             elif first.how != "failed":
@@ -70,9 +70,9 @@ def askers(log: Iterable[Mapping[str, Any]]) -> tuple[str, ...]:
 
 def takeover(log: Sequence[Mapping[str, Any]], moment: float) -> Takeover | None:
     """Return the first sender after `moment` that differs from the last one before it, or None if there is none yet."""
-    asked = [event for event in log if event["event"].startswith("asked")]
-    before = [event["by"] for event in asked if event["at"] <= moment]
-    for event in asked:
+    requests = [event for event in log if event["event"].startswith("asked")]
+    before = [event["by"] for event in requests if event["at"] <= moment]
+    for event in requests:
         if event["at"] > moment and (not before or event["by"] != before[-1]):
             return Takeover(str(event["by"]), float(event["at"]))
     return None

@@ -1,4 +1,4 @@
-"""Says what to type after `scripts/demo --keep`. Pure."""
+"""Builds the commands to suggest after `scripts/demo --keep`. Pure."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from pathlib import Path
 
 
 def program(script: Path, folder: Path, home: Path, environment: Mapping[str, str]) -> str:
-    """Return the command that reaches the run in `home` from the caller's shell, which is in `folder`."""
+    """Return the command that addresses the run in `home` from the caller's shell, whose directory is `folder`."""
     words = [str(script.relative_to(folder) if script.parents[1].is_relative_to(folder) else script)]
-    # The caller's shell may have other values than the demo was given.
+    # The caller's shell may have different values for these variables than the demo does.
     if environment.keys() & {"LOCALJUJU_HOME", "XDG_STATE_HOME", "SUDO_USER"}:
         words += ["--home", str(home)]
     if "SUDO_USER" in environment and environment.get("USER") == "root":

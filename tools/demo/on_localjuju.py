@@ -27,14 +27,14 @@ _MAX_RESTARTS = 3
 class OnLocaljuju:
     """A `Deployment` in one run of localjuju. Nothing is left behind after `close`, or if this process dies.
 
-    A run in a given `home` does not die with this process, and stays after `keep`.
+    A run with an explicit `home` does not die with this process, and is left running after `keep`.
     """
 
     def __init__(self, teller: Teller, home: Path | None = None) -> None:
         self._teller = teller
         self._is_temporary = home is None
-        self._ends_run = True
-        # This is only a name. bootstrap creates the folder, and the end of the run removes it.
+        self._destroy_on_close = True
+        # Only the path is chosen here. bootstrap creates the directory, and it is removed at the end of the run.
         self.home = home or Path(tempfile.gettempdir()) / f"ha-controller-demo-{secrets.token_hex(4)}"
         self._client = Client(self.home)
 
@@ -46,15 +46,15 @@ class OnLocaljuju:
         try:
             self.juju("bootstrap")
         except Failed:
-            self._ends_run = False  # A run in that home is not ours.
+            self._destroy_on_close = False  # Any run in that home belongs to someone else.
             raise
 
     def keep(self) -> None:
         """Leave the units running at the end."""
-        self._ends_run = False
+        self._destroy_on_close = False
 
     def close(self) -> None:
-        if self._ends_run:
+        if self._destroy_on_close:
             with contextlib.suppress(ClientError):
                 self._client.destroy()
         if self._is_temporary:
@@ -93,14 +93,14 @@ class OnLocaljuju:
 
     def hactl(self, unit: str, *words: str) -> str:
         self._teller.typed(f"scripts/localjuju exec --unit {unit} -- hactl {' '.join(words)}")
-        return self._on(unit, "hactl", *words)
+        return self._run_on_unit(unit, "hactl", *words)
 
     def inside(self, command: Sequence[str]) -> list[str]:
         return self._client.inside(command)
 
     def units(self) -> dict[str, Unit]:
         units = self._ask("status")["applications"].get(APP, {}).get("units") or {}
-        return {name: _unit(shown) for name, shown in units.items()}
+        return {name: _unit(details) for name, details in units.items()}
 
     def start_problem(self) -> str | None:
         for name, unit in self.units().items():
@@ -120,8 +120,8 @@ class OnLocaljuju:
         unit = next(iter(self.units()), "")
         if not unit:
             return {}
-        shown = self._ask("show-unit", unit=unit)
-        for relation in shown[unit].get("relation-info", []):
+        details = self._ask("show-unit", unit=unit)
+        for relation in details[unit].get("relation-info", []):
             if relation["endpoint"] == "db-cluster":
                 return dict(relation.get("application-data", {}))
         return {}
@@ -135,13 +135,13 @@ class OnLocaljuju:
         return list(self._ask("cloud-log"))
 
     def service_started(self, unit: str) -> float:
-        stat = self._on(unit, "cat", f"/proc/{self._property(unit, 'MainPID')}/stat")
+        stat = self._run_on_unit(unit, "cat", f"/proc/{self._property(unit, 'MainPID')}/stat")
         ticks = int(stat.rpartition(")")[2].split()[19])
-        asleep = time.clock_gettime(time.CLOCK_BOOTTIME) - time.clock_gettime(time.CLOCK_MONOTONIC)
-        return ticks / os.sysconf("SC_CLK_TCK") - asleep
+        suspended_seconds = time.clock_gettime(time.CLOCK_BOOTTIME) - time.clock_gettime(time.CLOCK_MONOTONIC)
+        return ticks / os.sysconf("SC_CLK_TCK") - suspended_seconds
 
     def state_dir(self, unit: str) -> Path:
-        # Starting a process on the unit for each look would cost more than the look itself.
+        # Go through /proc, because starting a process on the unit for each check would cost more than the check itself.
         run = self._client.home.read_run()
         if run is None:
             raise Failed("localjuju is no longer running")
@@ -154,12 +154,12 @@ class OnLocaljuju:
     def logs(self) -> Iterator[str]:
         with contextlib.suppress(Failed):
             for name in self.units():
-                yield from self._on(name, "sh", "-c", "hactl status 2>&1 || true").splitlines()
-                yield from self._on(name, "journalctl", "-u", _SERVICE, "-n", "10").splitlines()
+                yield from self._run_on_unit(name, "sh", "-c", "hactl status 2>&1 || true").splitlines()
+                yield from self._run_on_unit(name, "journalctl", "-u", _SERVICE, "-n", "10").splitlines()
         yield from self.juju("debug-log", "--limit", "40").splitlines()
 
     def _property(self, unit: str, name: str) -> str:
-        return self._on(unit, "systemctl", "show", "-p", name, "--value", _SERVICE).strip()
+        return self._run_on_unit(unit, "systemctl", "show", "-p", name, "--value", _SERVICE).strip()
 
     def _ask(self, verb: str, **parameters: Any) -> Any:
         try:
@@ -167,14 +167,14 @@ class OnLocaljuju:
         except ClientError as error:
             raise Failed(f"localjuju {verb}: {error}") from error
 
-    def _on(self, unit: str, *words: str) -> str:
+    def _run_on_unit(self, unit: str, *words: str) -> str:
         try:
             return deployment.run(self._client.on_unit(unit, words), f"{words[0]} on {unit}")
         except ClientError as error:
             raise Failed(f"{words[0]} on {unit}: {error}") from error
 
 
-def _unit(shown: dict[str, Any]) -> Unit:
-    workload = shown["workload-status"]
-    runs_hook = shown["juju-status"]["current"] == "executing"
-    return Unit(workload["current"], workload.get("message", ""), shown.get("public-address", ""), runs_hook)
+def _unit(details: dict[str, Any]) -> Unit:
+    workload = details["workload-status"]
+    runs_hook = details["juju-status"]["current"] == "executing"
+    return Unit(workload["current"], workload.get("message", ""), details.get("public-address", ""), runs_hook)

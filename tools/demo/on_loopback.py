@@ -32,7 +32,8 @@ from demo.telling import Teller
 from tls import certificate_files, certificates
 
 _ADDRESS_BLOCK = 201  # No test uses 127.201.0.0/16.
-# Removes a folder when its input ends, so also if the demo is killed. Dying controllers may spoil the first attempts.
+# Removes a directory when its stdin is closed, which happens even if the demo is killed. It retries, because dying
+# controllers may still be writing.
 _REMOVER = 'read -r _; for _ in 1 2 3 4 5; do rm -rf -- "$0" 2>/dev/null && exit; sleep 1; done; rm -rf -- "$0"'
 _LOG_LINES = 10
 
@@ -80,7 +81,7 @@ class OnLoopback:
         self._render()
 
     def remove_by_force(self, units: Sequence[str]) -> None:
-        self._publish()  # The databag must say how far the log has come, as it does after any hook.
+        self._publish()  # The databag must record the latest log position, as it does after any hook.
         self._kill(units)
         for unit in units:
             del self._addresses[unit]
@@ -103,12 +104,12 @@ class OnLoopback:
         return ["setpriv", "--pdeathsig", "KILL", "--", *command]
 
     def units(self) -> dict[str, Unit]:
-        shown = {unit: unit_status.of_node(control_socket.status(self.state_dir(unit))) for unit in self._addresses}
-        return {unit: Unit(status.name, status.message, self._addresses[unit]) for unit, status in shown.items()}
+        statuses = {unit: unit_status.of_node(control_socket.status(self.state_dir(unit))) for unit in self._addresses}
+        return {unit: Unit(status.name, status.message, self._addresses[unit]) for unit, status in statuses.items()}
 
     def start_problem(self) -> str | None:
-        ended = (unit for unit in self._addresses if not self._cluster.alive(unit_number(unit)))
-        return next((f"controllerd on {unit} has exited" for unit in ended), None)
+        exited = (unit for unit in self._addresses if not self._cluster.alive(unit_number(unit)))
+        return next((f"controllerd on {unit} has exited" for unit in exited), None)
 
     def published(self, key: str) -> dict[str, str]:
         return dict(json.loads(self._app.dump()[key]))
@@ -169,5 +170,5 @@ class OnLoopback:
             view = self._app.conf(controller_id, network_latency_ms=options.LATENCY_DEFAULT, extra={}, application=APP)
             controller_conf.write(view, folder)
             unix_http.reload(folder)
-        listed = ", ".join(f"{unit} ({address or 'no address'})" for unit, address in self._addresses.items())
-        self._teller.say(f"controller.conf now lists {listed}")
+        summary = ", ".join(f"{unit} ({address or 'no address'})" for unit, address in self._addresses.items())
+        self._teller.say(f"controller.conf now lists {summary}")

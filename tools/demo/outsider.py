@@ -1,8 +1,8 @@
-"""A client outside the cluster: appends numbered rows, records the outcome of each, and reports the leader.
+"""A client outside the cluster that appends numbered rows, records each outcome, and reports the leader.
 
-It runs in the network of the demo's deployment, knows the controllers' addresses, and finds the leader as any client
-does. It reads commands from stdin, as lines of JSON, and ends when stdin ends. It writes events to stdout, also as
-lines of JSON, and flushes each one before it tries the next row. `demo.history` reads these events.
+It runs in the deployment's network, knows the controllers' addresses, and finds the leader like any other client. It
+reads commands from stdin as JSON lines, and exits when stdin is closed. It writes events to stdout, also as JSON lines,
+flushing each one before it attempts the next row. `demo.history` reads these events.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _CREATE = "CREATE TABLE IF NOT EXISTS entry (number INTEGER NOT NULL PRIMARY KEY
 _APPEND = "INSERT INTO entry (number, times) VALUES (?, 1) ON CONFLICT (number) DO UPDATE SET times = times + 1"
 
 _ROW_SECONDS = 2.0  # Timeout for one row. After that, it counts as refused.
-_PAUSE_SECONDS = 0.02  # Pause between rows. It also limits how exactly a failover can be measured.
+_PAUSE_SECONDS = 0.02  # The pause between rows. It also limits the precision of the measured failover time.
 _WATCH_SECONDS = 0.1
 _READ_SECONDS = 90.0
 
@@ -48,18 +48,18 @@ class Outsider:
         self._database = Database(self._connector, DATABASE)
         self._writing = asyncio.Event()
         self._number = 0
-        self._table_made = False
+        self._has_table = False
 
     async def run(self, commands: asyncio.StreamReader) -> None:
-        """Carry out commands until their stream ends."""
+        """Execute commands until their stream is closed."""
         async with asyncio.TaskGroup() as group:
             tasks = [group.create_task(self._write()), group.create_task(self._watch())]
             while command := await commands.readline():
-                await self._obey(json.loads(command))
+                await self._execute(json.loads(command))
             for task in tasks:
                 task.cancel()
 
-    async def _obey(self, command: dict[str, Any]) -> None:
+    async def _execute(self, command: dict[str, Any]) -> None:
         match command["do"]:
             case "addresses":
                 self._addresses = command["map"]
@@ -69,26 +69,26 @@ class Outsider:
             case "rest":
                 self._writing.clear()
             case "read":
-                _tell("rows", **await self._read())
+                _emit("rows", **await self._read())
             case other:
                 raise ValueError(f"unknown command {other!r}")
 
     async def _write(self) -> None:
         while True:
             if not self._writing.is_set():
-                _tell("resting", at=time.monotonic())
+                _emit("resting", at=time.monotonic())
                 await self._writing.wait()
-            if not self._table_made:
-                await self._make_table()
+            if not self._has_table:
+                await self._create_table()
             else:
                 await self._append()
             await asyncio.sleep(_PAUSE_SECONDS)
 
-    async def _make_table(self) -> None:
-        # The statement may be repeated, so it does not matter whether it has taken effect after an Indefinite.
+    async def _create_table(self) -> None:
+        # The statement is idempotent, so it is safe to retry after Indefinite.
         with contextlib.suppress(errors.DbAccessorError):
             await self._database.run(lambda tx: tx.execute(_CREATE), deadline_seconds=_ROW_SECONDS)
-            self._table_made = True
+            self._has_table = True
 
     async def _append(self) -> None:
         self._number += 1
@@ -106,7 +106,7 @@ class Outsider:
             outcome, reason = "indefinite", str(error)
         except errors.DbAccessorError as error:
             outcome, reason = "refused", str(error)
-        _tell("write", number=number, outcome=outcome, sent=sent, done=time.monotonic(), reason=reason)
+        _emit("write", number=number, outcome=outcome, sent=sent, done=time.monotonic(), reason=reason)
 
     async def _read(self) -> dict[str, Any]:
         deadline = time.monotonic() + _READ_SECONDS
@@ -120,22 +120,22 @@ class Outsider:
                 await asyncio.sleep(_WATCH_SECONDS)
 
     async def _watch(self) -> None:
-        seen: dict[str, Any] = {}
+        previous: dict[str, Any] = {}
         connection: Connection | None = None
         while True:
             try:
                 if connection is None:
                     deadline = asyncio.get_running_loop().time() + 1.0
                     connection = await self._connector.to_leader(deadline=deadline)
-                now = await _poll(connection)
+                current = await _poll(connection)
             except errors.DbAccessorError:
-                now = {"leader": None, "roles": seen.get("roles", {})}
-            if now["leader"] is None and connection is not None:
+                current = {"leader": None, "roles": previous.get("roles", {})}
+            if current["leader"] is None and connection is not None:
                 connection.close()
                 connection = None
-            if now != seen:
-                seen = now
-                _tell("members", at=time.monotonic(), **now)
+            if current != previous:
+                previous = current
+                _emit("members", at=time.monotonic(), **current)
             await asyncio.sleep(_WATCH_SECONDS)
 
 
@@ -145,7 +145,7 @@ async def _poll(connection: Connection) -> dict[str, Any]:
     return {"leader": controller_of(leader[1]) if leader else None, "roles": dict(sorted(roles.items()))}
 
 
-def _tell(event: str, **facts: Any) -> None:
+def _emit(event: str, **facts: Any) -> None:
     os.write(1, history.line(event, **facts))
 
 

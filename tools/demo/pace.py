@@ -1,7 +1,7 @@
-"""Measures the present speed of this machine's processor, by repeating a fixed piece of work.
+"""Measures the current speed of this machine's CPU by timing a fixed loop.
 
-A virtual processor shares its core with other machines. Now and then it has half of its speed for some seconds. This is
-not steal, so `bench.steal` does not see it: everything just takes longer.
+A virtual CPU shares its core with other machines, and occasionally runs at half speed for several seconds. This is not
+reported as steal time: everything just takes longer.
 """
 
 from __future__ import annotations
@@ -10,20 +10,20 @@ import statistics
 import time
 
 _ADDITIONS = 20_000
-# The usual time on a processor of 3 GHz or more.
+# The typical time on a CPU of 3 GHz or more.
 _USUAL_MS = 0.5
 
 
 def work_ms(seconds: float = 0.2) -> float:
-    """Return the median time of the piece of work, in milliseconds."""
-    taken: list[float] = []
+    """Return the median duration of the loop, in milliseconds."""
+    durations: list[float] = []
     end = time.perf_counter() + seconds
-    while (start := time.perf_counter()) < end or not taken:
+    while (start := time.perf_counter()) < end or not durations:
         total = 0
         for number in range(_ADDITIONS):
             total += number
-        taken.append(time.perf_counter() - start)
-    return round(statistics.median(taken) * 1000, 3)
+        durations.append(time.perf_counter() - start)
+    return round(statistics.median(durations) * 1000, 3)
 
 
 def slowness() -> float:

@@ -1,6 +1,6 @@
-"""Draws one run of the demo over time: the roles of the controllers, the faults, and how long each row had to wait.
+"""Draws a timeline of one demo run: the controllers' roles, the faults, and each row's write latency.
 
-`svg` returns the picture, and `page` a whole page of HTML around it. Both work without any other file.
+`svg` returns the picture, and `page` wraps it in an HTML page. Both are self-contained.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from xml.etree import ElementTree as ET
 
 from demo import history
 
-# In pixels. A README shows the picture 800 pixels wide, so its texts have their natural size there.
+# In pixels. The README shows the picture 800 pixels wide, so its text appears at its natural size.
 _WIDTH: Final = 800.0
 _LEFT: Final = 96.0
 _RIGHT: Final = 784.0
-_LANE: Final = 20.0
+_LANE_HEIGHT: Final = 20.0
 _TOP: Final = 56.0
-_WAITS: Final = 110.0
+_WAITS_HEIGHT: Final = 110.0
 _GREY: Final = "#555"
 _RED: Final = "#c92a2a"
 _COLOURS: Final = {"leader": "#d9480f", "voter": "#1c7ed6", "stand-by": "#a5d8ff", "spare": "#ced4da"}
@@ -44,29 +44,29 @@ class Mark:
 
 
 def waits(attempts: Iterable[history.Attempt]) -> list[tuple[float, float]]:
-    """Return two moments for each acknowledged row: the first attempt after the row before, and the acknowledgement."""
-    found: list[tuple[float, float]] = []
-    tried: float | None = None
+    """For each acknowledged row, return the times of the first attempt after the previous row, and of its commit."""
+    intervals: list[tuple[float, float]] = []
+    first_attempt: float | None = None
     for attempt in attempts:
-        tried = attempt.sent if tried is None else tried
+        first_attempt = attempt.sent if first_attempt is None else first_attempt
         if attempt.outcome == "acknowledged":
-            found.append((tried, attempt.done))
-            tried = None
-    return found
+            intervals.append((first_attempt, attempt.done))
+            first_attempt = None
+    return intervals
 
 
 def svg(events: Sequence[Mapping[str, Any]], marks: Sequence[Mark]) -> str:
     """Draw the events that the outsider has reported. Raises ValueError if there are none."""
-    waited = waits(history.attempts(events))
-    looks = [event for event in events if event["event"] == "members"]
-    moments = [*(mark.at for mark in marks), *(poll["at"] for poll in looks), *(done for _, done in waited)]
+    intervals = waits(history.attempts(events))
+    polls = [event for event in events if event["event"] == "members"]
+    moments = [*(mark.at for mark in marks), *(poll["at"] for poll in polls), *(acked for _, acked in intervals)]
     if not moments:
         raise ValueError("there are no events to draw")
-    controllers = sorted({i for poll in looks for i in poll["roles"]}, key=lambda i: (len(i), i))
+    controllers = sorted({i for poll in polls for i in poll["roles"]}, key=lambda i: (len(i), i))
     drawing = _Drawing(min(moments), max(moments), controllers, [mark.text for mark in marks if not mark.is_fault])
     drawing.chapters(marks)
-    drawing.roles(looks)
-    drawing.waits(waited)
+    drawing.roles(polls)
+    drawing.waits(intervals)
     drawing.faults([mark for mark in marks if mark.is_fault])
     return ET.tostring(drawing.root, encoding="unicode")
 
@@ -80,9 +80,9 @@ def page(picture: str, report: Mapping[str, Any]) -> str:
     ET.SubElement(head, "style").text = _STYLE
     body = ET.SubElement(root, "body")
     ET.SubElement(body, "h1").text = "All checks passed" if report["ok"] else "Some checks failed"
-    counted = f"{report['acknowledged']} rows were acknowledged"
+    summary = f"{report['acknowledged']} rows were acknowledged"
     lost = "they could not be read back" if report["lost"] is None else f"{report['lost']} of them were lost"
-    ET.SubElement(body, "p").text = f"{counted}, and {lost}."
+    ET.SubElement(body, "p").text = f"{summary}, and {lost}."
     body.append(ET.Comment("picture"))
     checks = ET.SubElement(body, "ul")
     for check in report["checks"]:
@@ -93,12 +93,12 @@ def page(picture: str, report: Mapping[str, Any]) -> str:
 
 
 class _Drawing:
-    """Builds the picture. Its width stands for the time of the whole run."""
+    """Builds the picture. The x axis spans the whole run."""
 
     def __init__(self, begin: float, end: float, controllers: Sequence[str], chapters: Sequence[str]) -> None:
         self._begin, self._end = begin, max(end, begin + 1)
-        self._lanes = {controller: _TOP + n * _LANE for n, controller in enumerate(controllers)}
-        self._floor = _TOP + len(controllers) * _LANE + 34 + _WAITS
+        self._lanes = {controller: _TOP + n * _LANE_HEIGHT for n, controller in enumerate(controllers)}
+        self._floor = _TOP + len(controllers) * _LANE_HEIGHT + 34 + _WAITS_HEIGHT
         height = self._floor + 44 + 18 * math.ceil(len(chapters) / 2)
         self.root = ET.Element(
             "svg",
@@ -111,7 +111,7 @@ class _Drawing:
             },
         )
         self._add("title", text="Controller roles, faults and write latency over time")
-        # A background of its own, because the page around it may be dark.
+        # Draw an opaque background, because the surrounding page may be dark.
         self._box(0, 0, _WIDTH, height, "#fff")
         x = _LEFT
         for word, colour in _COLOURS.items():
@@ -138,27 +138,27 @@ class _Drawing:
         """Draw a lane for each controller, in the colour of its role."""
         for controller, y in self._lanes.items():
             self._text(_LEFT - 8, y + 14, f"controller {controller}", anchor="end")
-        shown: dict[str, tuple[str, float]] = {}  # Controller -> its colour now, and since when.
+        spans: dict[str, tuple[str, float]] = {}  # Maps each controller to its current colour and start time.
         for poll in [*looks, {"at": self._end, "leader": None, "roles": {}}]:
             now = {i: _COLOURS["leader" if i == poll["leader"] else role] for i, role in poll["roles"].items()}
-            for controller, (colour, since) in list(shown.items()):
+            for controller, (colour, since) in list(spans.items()):
                 if now.get(controller) != colour:
                     x = self._x(since)
-                    self._box(x, self._lanes[controller] + 2, self._x(poll["at"]) - x, _LANE - 4, colour)
-                    del shown[controller]
-            shown = {i: shown.get(i, (colour, poll["at"])) for i, colour in now.items()}
+                    self._box(x, self._lanes[controller] + 2, self._x(poll["at"]) - x, _LANE_HEIGHT - 4, colour)
+                    del spans[controller]
+            spans = {i: spans.get(i, (colour, poll["at"])) for i, colour in now.items()}
 
     def waits(self, waits: Sequence[tuple[float, float]]) -> None:
         """Draw how long each row had to wait. Width and height both show it, the height on a logarithmic scale."""
-        self._text(_LEFT, self._floor - _WAITS - 12, "time to commit each row", colour=_GREY)
+        self._text(_LEFT, self._floor - _WAITS_HEIGHT - 12, "time to commit each row", colour=_GREY)
         for limit, name in _SCALE:
             y = self._height_of(limit)
             self._line(_LEFT, y, _RIGHT, y, "#dee2e6")
             self._text(_LEFT - 8, y + 4, name, anchor="end", colour=_GREY)
         highest: dict[int, float] = {}  # For each pixel, the longest wait of the rows that were waiting then.
-        for tried, done in waits:
-            for pixel in range(int(self._x(tried)), int(self._x(done)) + 1):
-                highest[pixel] = max(done - tried, highest.get(pixel, 0.0))
+        for first_attempt, acked in waits:
+            for pixel in range(int(self._x(first_attempt)), int(self._x(acked)) + 1):
+                highest[pixel] = max(acked - first_attempt, highest.get(pixel, 0.0))
         path = "".join(
             f"M{x} {self._floor:g}V{self._height_of(wait * 1000):.0f}h1V{self._floor:g}" for x, wait in highest.items()
         )
@@ -170,21 +170,21 @@ class _Drawing:
             self._text(x, self._floor + 17, f"{minute} min", anchor="middle", colour=_GREY)
 
     def faults(self, marks: Sequence[Mark]) -> None:
-        """Draw a line for each fault. Its text is shown under the mouse."""
-        lanes_end = _TOP + len(self._lanes) * _LANE
+        """Draw a line for each fault, with its description as a tooltip."""
+        lanes_end = _TOP + len(self._lanes) * _LANE_HEIGHT
         for mark in marks:
             x = self._x(mark.at)
-            # Two lines, because a text stands between the lanes and the waits.
-            for y, to_y in ((_TOP - 2, lanes_end + 2), (self._floor - _WAITS - 6, self._floor)):
+            # Use two segments, to leave room for the caption between the lanes and the waits.
+            for y, to_y in ((_TOP - 2, lanes_end + 2), (self._floor - _WAITS_HEIGHT - 6, self._floor)):
                 ET.SubElement(self._line(x, y, x, to_y, _RED), "title").text = mark.text
 
     def _x(self, moment: float) -> float:
-        part = (moment - self._begin) / (self._end - self._begin)
-        return _LEFT + part * (_RIGHT - _LEFT)
+        fraction = (moment - self._begin) / (self._end - self._begin)
+        return _LEFT + fraction * (_RIGHT - _LEFT)
 
     def _height_of(self, wait_ms: float) -> float:
-        within = min(max(wait_ms, _MIN_MS), _MAX_MS)
-        return self._floor - _WAITS * math.log(within / _MIN_MS) / math.log(_MAX_MS / _MIN_MS)
+        clamped = min(max(wait_ms, _MIN_MS), _MAX_MS)
+        return self._floor - _WAITS_HEIGHT * math.log(clamped / _MIN_MS) / math.log(_MAX_MS / _MIN_MS)
 
     def _box(self, x: float, y: float, width: float, height: float, colour: str) -> None:
         self._add("rect", x=f"{x:.1f}", y=f"{y:.1f}", width=f"{width:.1f}", height=f"{height:.1f}", fill=colour)

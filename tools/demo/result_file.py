@@ -1,4 +1,4 @@
-"""Writes the result files of the demo and the benchmark. An unwritable file is refused before the long run."""
+"""Writes the demo's and the benchmark's result files. An unwritable path is rejected before the run starts."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from rich.console import Console
 
 
 def option(name: str, about: str) -> Any:
-    """Return a command-line option whose value is a file. A file that cannot be written counts as wrong usage."""
+    """Return a command-line option whose value is an output file. An unwritable file is a usage error."""
     return typer.Option(name, help=about, dir_okay=False, callback=_writable)
 
 
@@ -29,7 +29,7 @@ def problem(path: Path) -> str:
         return f"its directory does not exist. Create it with: mkdir -p {shlex.quote(str(folder))}"
     if _is_special(path):
         return "" if os.access(path, os.W_OK) else "it is not writable. Choose another file."
-    temporary = _beside(path)
+    temporary = _temporary_path(path)
     try:
         temporary.touch()
         temporary.unlink()
@@ -39,17 +39,17 @@ def problem(path: Path) -> str:
 
 
 def write(path: Path, content: bytes) -> None:
-    """Replace `path` as a whole, so that no reader sees half of it. Links, pipes and devices stay what they are."""
+    """Replace `path` atomically. Symbolic links, pipes and devices are written through rather than replaced."""
     if _is_special(path):
         path.write_bytes(content)
         return
-    temporary = _beside(path)
+    temporary = _temporary_path(path)
     temporary.write_bytes(content)
     temporary.replace(path.resolve())
 
 
 def save(console: Console, path: Path, content: bytes) -> bool:
-    """Write one file of results. If this fails, say so, and return False: the other results are still shown."""
+    """Write one result file. On failure, print the error and return False, so that other results are still shown."""
     try:
         write(path, content)
     except OSError as error:
@@ -63,6 +63,6 @@ def _is_special(path: Path) -> bool:
     return path.exists() and not path.is_file()
 
 
-def _beside(path: Path) -> Path:
+def _temporary_path(path: Path) -> Path:
     target = path.resolve()
     return target.with_name(f".{target.name}.{os.getpid()}")

@@ -1,4 +1,4 @@
-"""Runs the outsider and the visitors beside a deployment, looks at its controllers, and waits for facts."""
+"""Runs the demo's writer, agents and client alongside a deployment, inspects its controllers, and waits."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ from demo.visitors import Visitors
 
 _POLL_SECONDS = 0.2
 
-# A condition that is checked repeatedly. Returns whether it holds, and the present state.
+# A condition that is polled. Returns whether it holds, and a description of the current state.
 Fact = Callable[[], tuple[bool, str]]
 
 
 class Stage:
     """A context manager for one run, which also opens and closes the deployment.
 
-    The outsider writes its events to a file without a name. The file disappears with the last process that has it open.
+    The outsider writes its events to an unnamed file, which disappears with the last process that has it open.
     """
 
     def __init__(self, teller: Teller, deployment: Deployment) -> None:
@@ -75,11 +75,11 @@ class Stage:
         units = self.deployment.units()
         addresses = {name: unit.address for name, unit in units.items()}
         if addresses != self._known_addresses:
-            self._introduce(addresses)
+            self._send_addresses(addresses)
         return units
 
     def hactl(self, unit: str) -> Status | None:
-        """Return what `hactl status` shows on `unit`, or None while controllerd does not answer there."""
+        """Return what `hactl status` shows on `unit`, or None if controllerd is not responding there."""
         try:
             _, body = unix_http.request(self.deployment.state_dir(unit) / unix_http.CONTROL, "GET", "/status")
             return control_client.parse_status(body)
@@ -105,14 +105,14 @@ class Stage:
         return list(json.loads(body)["machines"]) if status == 200 else []
 
     def add_agent(self, unit: str) -> int:
-        """Add a manual machine, and start its agent beside the units. Return the machine's number."""
+        """Add a manual machine, and start its agent in the units' network. Return the machine's number."""
         added = json.loads(self.deployment.hactl(unit, "add-machine", "--manual", "--format", "json"))
         number = int(added["machines"][0]["number"])
         self.visitors.add_agent(self.deployment.hactl(unit, "enrol-machine", str(number)))
         return number
 
     def register_client(self, unit: str) -> None:
-        """Register the client beside the units. Raises Failed."""
+        """Register the client, which runs in the units' network. Raises Failed."""
         problem = self.visitors.register(self.deployment.hactl(unit, "registration"), secrets.token_urlsafe(12))
         if problem:
             raise Failed(f"cannot register the client: {problem}")
@@ -136,7 +136,7 @@ class Stage:
         )
 
     def outsider(self, do: str, **facts: Any) -> None:
-        """Send the outsider one command. Raises Failed if it has ended."""
+        """Send the outsider one command. Raises Failed if it has exited."""
         assert self._outsider is not None
         assert self._outsider.stdin is not None
         try:
@@ -166,23 +166,23 @@ class Stage:
 
     def leader(self) -> str | None:
         """Return the controller id of the leader that the outsider saw last."""
-        seen = self.events("members")
-        return seen[-1]["leader"] if seen else None
+        observations = self.events("members")
+        return observations[-1]["leader"] if observations else None
 
     def roles(self) -> dict[str, str]:
         """Return the role of each controller id, as the outsider saw them last."""
-        seen = self.events("members")
-        return dict(seen[-1]["roles"]) if seen else {}
+        observations = self.events("members")
+        return dict(observations[-1]["roles"]) if observations else {}
 
-    def _introduce(self, addresses: dict[str, str]) -> None:
+    def _send_addresses(self, addresses: dict[str, str]) -> None:
         """Send the controllers' addresses to the outsider, as the charm's leader has published them."""
         try:
-            book = self.deployment.published("db-bind-addresses")
+            published = self.deployment.published("db-bind-addresses")
         except Failed:
-            return  # The unit has just been removed. The next look asks another one.
-        self.outsider("addresses", map=book, certificates=self._certificates(addresses))
-        # The map may lack new units, and still have as many removed ones. Then try again at the next look.
-        if set(book.values()) == set(addresses.values()):
+            return  # The unit has just been removed. The next poll asks another one.
+        self.outsider("addresses", map=published, certificates=self._certificates(addresses))
+        # The map may still list removed units in place of new ones. If so, try again at the next poll.
+        if set(published.values()) == set(addresses.values()):
             self._known_addresses = addresses
 
     def _certificates(self, units: Iterable[str]) -> str:
@@ -206,14 +206,14 @@ class Stage:
         deadline = time.monotonic() + timeout_seconds
         with self._teller.waiting(what) as progress:
             while True:
-                holds, instead = fact()
+                holds, state = fact()
                 if holds:
                     return
                 if self._outsider is not None and self._outsider.poll() is not None:
                     raise Failed(f"the writer exited with code {self._outsider.returncode}")
                 if time.monotonic() > deadline:
-                    raise Failed(f"{what}: timed out after {timeout_seconds:g} s; {instead}")
-                progress.now(instead)
+                    raise Failed(f"{what}: timed out after {timeout_seconds:g} s; {state}")
+                progress.now(state)
                 time.sleep(_POLL_SECONDS)
 
     def evidence(self) -> Iterator[str]:

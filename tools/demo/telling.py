@@ -1,4 +1,4 @@
-"""Shows the demo's progress: live on a terminal, or else as plain lines with the time."""
+"""Shows the demo's progress: live on a terminal, or otherwise as plain lines with timestamps."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from demo.picture import Mark
 
 # Without a terminal, print a line at this interval during a long wait, because silence looks like a hang.
 _REMIND_SECONDS = 10.0
-# A command with one of these words takes a controller away without a warning.
+# A command that contains one of these words takes a controller down without warning.
 _FAULTS = {"kill", "restart-all", "--force"}
 
 
 @dataclass(frozen=True)
 class Check:
-    """One promise of the demo, and whether it was kept."""
+    """One of the demo's checks, and whether it passed."""
 
     name: str
     ok: bool
@@ -29,7 +29,7 @@ class Check:
 
 
 class Teller(Protocol):
-    """Where the progress is shown. The methods return nothing and raise nothing."""
+    """Displays the demo's progress. The methods never raise."""
 
     def chapter(self, title: str) -> None: ...
     def typed(self, command: str) -> None: ...
@@ -44,7 +44,7 @@ class Progress(Protocol):
 
 
 class Live:
-    """For a terminal: colours, and one changing line during a wait."""
+    """A Teller for a terminal, with colours and a status line during waits."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -65,19 +65,19 @@ class Live:
 
     @contextlib.contextmanager
     def waiting(self, what: str) -> Iterator[Progress]:
-        started = time.monotonic()
+        start_time = time.monotonic()
         with self._console.status(escape(what)) as status:
 
             class Moving:
                 def now(self, text: str) -> None:
-                    age = time.monotonic() - started
+                    age = time.monotonic() - start_time
                     status.update(f"{escape(what)} [dim]{age:.0f} s: {escape(text)}[/dim]")
 
             yield Moving()
 
 
 class Plain:
-    """For a log: whole lines, each with the seconds since the start."""
+    """A Teller for a log, which prefixes each line with the seconds since the start."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -102,13 +102,13 @@ class Plain:
     @contextlib.contextmanager
     def waiting(self, what: str) -> Iterator[Progress]:
         line = self._line
-        reminded = time.monotonic()
+        last_reminder = time.monotonic()
 
         class Reminding:
             def now(self, text: str) -> None:
-                nonlocal reminded
-                if time.monotonic() - reminded >= _REMIND_SECONDS:
-                    reminded = time.monotonic()
+                nonlocal last_reminder
+                if time.monotonic() - last_reminder >= _REMIND_SECONDS:
+                    last_reminder = time.monotonic()
                     line(f"   … {what}: {text}")
 
         yield Reminding()
@@ -120,7 +120,7 @@ def teller(console: Console) -> Teller:
 
 
 class Recording:
-    """Tells everything to another Teller, and keeps the moments that `demo.picture` draws."""
+    """Forwards everything to another Teller, and records the marks that `demo.picture` draws."""
 
     def __init__(self, teller: Teller) -> None:
         self._teller = teller

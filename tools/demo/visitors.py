@@ -1,6 +1,6 @@
-"""Runs agents and a client beside the units, as processes in the run's network.
+"""Runs agents and a client as processes in the units' network.
 
-An agent is agentd with an agent.conf of its own. A client is hactl with a store of its own. Their own reports say which
+Each agent is agentd with its own agent.conf, and the client is hactl with its own store. Their own reports show which
 controller they are connected to.
 """
 
@@ -22,7 +22,7 @@ _COMMAND_SECONDS = 60.0
 class Visitors:
     """The agents and the client of one run. Agents live until `end`.
 
-    `inside` returns the command line that runs a command where it reaches the units.
+    `inside` returns the command line that runs a command in the units' network.
     """
 
     def __init__(self, folder: Path, inside: Callable[[Sequence[str]], list[str]]) -> None:
@@ -44,18 +44,18 @@ class Visitors:
         self._agents.append((home, subprocess.Popen(command, env=self._environment, start_new_session=True)))
 
     def agents(self) -> list[tuple[str, int]]:
-        """Return for each agent the id of its controller, "" for none, and how often the agent has connected."""
+        """Return each agent's controller id ("" for none), and how many times the agent has connected."""
         return [_connection(home / "agentd-state.json") for home, _ in self._agents]
 
     def register(self, text: str, password: str) -> str:
         """Register the client with a registration string. Return "", or the error text."""
-        done = self._hactl(["register", "--name", "demo"], f"{text.strip()}\n{password}\n")
-        return "" if done.returncode == 0 else done.stderr.strip()
+        result = self._hactl(["register", "--name", "demo"], f"{text.strip()}\n{password}\n")
+        return "" if result.returncode == 0 else result.stderr.strip()
 
     def client(self) -> str:
         """Log the client in. Return the id of the controller that accepted it, or "" if none did."""
-        done = self._hactl(["show-controller", "--format", "json"])
-        return str(json.loads(done.stdout)["controller-id"]) if done.returncode == 0 else ""
+        result = self._hactl(["show-controller", "--format", "json"])
+        return str(json.loads(result.stdout)["controller-id"]) if result.returncode == 0 else ""
 
     def know(self, address: str) -> bool:
         """Return whether the client and all agents have stored this address of a controller."""
@@ -71,9 +71,9 @@ class Visitors:
             shutil.rmtree(self._folder, ignore_errors=True)
         self._agents.clear()
 
-    def _hactl(self, words: Sequence[str], stdin: str = "") -> subprocess.CompletedProcess[str]:
+    def _hactl(self, arguments: Sequence[str], stdin: str = "") -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            self._inside([sys.executable, "-m", "controller.cli", *words]),
+            self._inside([sys.executable, "-m", "controller.cli", *arguments]),
             input=stdin,
             capture_output=True,
             text=True,
@@ -85,7 +85,7 @@ class Visitors:
 
 def _connection(path: Path) -> tuple[str, int]:
     try:
-        told: dict[str, Any] = json.loads(path.read_bytes())["caller"]
+        caller: dict[str, Any] = json.loads(path.read_bytes())["caller"]
     except (OSError, ValueError):
         return "", 0
-    return str(told.get("controller-id", "")), int(told["connections"])
+    return str(caller.get("controller-id", "")), int(caller["connections"])
