@@ -1,7 +1,7 @@
-"""The tree that charmcraft would pack, put together from this checkout, its .venv and its engine.
+"""Assembles the tree that charmcraft would pack, from this checkout, its .venv and its engine.
 
-Called by scripts/pack where there is no charmcraft. What differs from a real .charm is said on standard error and in
-the manifest: the binaries are this machine's, so the file is for this machine and for tests, not for publication.
+scripts/pack calls this when charmcraft is not available. Differences from a real .charm are reported on stderr and in
+the manifest. The binaries come from this machine, so the file is only for local testing, not for publication.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ FOLDERS = ("src", "lib/charms", "lib/controller", "lib/dbaccessor", "engine/lice
 FILES = ("metadata.yaml", "config.yaml", "actions.yaml", "LICENSE", "README.md", "icon.svg")
 NOT_PACKED = shutil.ignore_patterns("__pycache__", "*.egg-info", "*.pyc")
 OTHER_SERVICES = re.compile(r"(botocore|boto3)/data/(?!s3/)[^/]+/")  # As in charmcraft.yaml.
-# charmcraft 4's own, so that a charm which runs here runs there.
+# A copy of charmcraft 4's dispatch script, so that the charm starts the same way as a packed one.
 DISPATCH = """\
 #!/bin/sh
 dispatch_path="$(dirname $(realpath $0))"
@@ -50,11 +50,11 @@ exec "${python_path}" "${dispatch_path}/src/charm.py"
 
 
 class CannotAssemble(Exception):
-    """Something is missing; the message is one sentence that says what."""
+    """A prerequisite is missing. The message is one sentence that names it."""
 
 
 def main(root: Path) -> Path:
-    """Assemble the charm of the checkout at `root`; return the file."""
+    """Assemble the charm from the checkout at `root`, and return the path of the file."""
     architecture = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
     target = root / "build" / f"ha-controller_{architecture}_assembled.charm"
     target.parent.mkdir(exist_ok=True)
@@ -87,25 +87,27 @@ def copy_charm(root: Path, tree: Path) -> list[str]:
 
 
 def copy_packages(requirements: Path, venv: Path) -> list[str]:
-    """Copy exactly the frozen packages from the running environment, as installed; say what was peculiar."""
+    """Copy the pinned packages from the current environment, as installed. Return notes on anything unusual."""
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", str(venv)], check=True)
     version = f"{sys.version_info.major}.{sys.version_info.minor}"
     packages = venv / "lib" / f"python{version}" / "site-packages"
-    for name, wanted in frozen(requirements):
+    for name, pinned_version in frozen(requirements):
         try:
-            found = importlib.metadata.distribution(name)
+            distribution = importlib.metadata.distribution(name)
         except importlib.metadata.PackageNotFoundError as error:
             raise CannotAssemble(f"{name} is not installed: run scripts/setup") from error
-        if found.version != wanted:
-            raise CannotAssemble(f"{name} is at version {found.version} instead of {wanted}: run scripts/setup")
-        for file in found.files or ():
+        if distribution.version != pinned_version:
+            raise CannotAssemble(
+                f"{name} is at version {distribution.version} instead of {pinned_version}: run scripts/setup"
+            )
+        for file in distribution.files or ():
             # Entry points are written for this checkout's environment; the charm needs none of them.
             if file.parts[0] == ".." or "__pycache__" in file.parts or OTHER_SERVICES.match(str(file)):
                 continue
             copy = packages / file
             copy.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(found.locate_file(file), copy)
-    # As charmcraft does: no interpreter, dispatch links the machine's own.
+            shutil.copyfile(distribution.locate_file(file), copy)
+    # Like charmcraft, ship no interpreter: dispatch links to the machine's own.
     shutil.rmtree(venv / "bin")
     (venv / "lib64").unlink(missing_ok=True)
     (venv / "bin").mkdir()
@@ -125,24 +127,24 @@ def frozen(requirements: Path) -> list[tuple[str, str]]:
         text = line.partition("#")[0].partition(";")[0].strip().rstrip("\\").strip()
         if not text or text.startswith("-"):
             continue
-        found = re.fullmatch(r"([A-Za-z0-9._-]+)(?:\[[^]]*\])?==(\S+)", text)
-        if found is None:
+        match = re.fullmatch(r"([A-Za-z0-9._-]+)(?:\[[^]]*\])?==(\S+)", text)
+        if match is None:
             raise CannotAssemble(f"{requirements.name}: {text!r} is not pinned to an exact version")
-        pinned.append((found[1], found[2]))
+        pinned.append((match[1], match[2]))
     return pinned
 
 
 def system_python() -> str:
-    """Return the version of the python3 that a hook would find, "" when there is none."""
-    found = shutil.which("python3", path="/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
-    if found is None:
+    """Return the version of the python3 that a hook would find, or "" if there is none."""
+    python = shutil.which("python3", path="/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+    if python is None:
         return ""
     probe = "import sys; print('%d.%d' % sys.version_info[:2])"
-    return subprocess.run([found, "-c", probe], check=True, capture_output=True, text=True).stdout.strip()
+    return subprocess.run([python, "-c", probe], check=True, capture_output=True, text=True).stdout.strip()
 
 
 def copy_libraries(tree: Path) -> list[str]:
-    """Without an engine, copy this machine's libdqlite and libuv. Every machine of the base has SQLite and LZ4."""
+    """Copy this machine's libdqlite and libuv if there is no engine. The base image has SQLite and LZ4."""
     if (tree / ENGINE).exists():
         return []
     triplet = sysconfig.get_config_var("MULTIARCH") or f"{platform.machine()}-linux-gnu"
@@ -151,11 +153,11 @@ def copy_libraries(tree: Path) -> list[str]:
     cache = subprocess.run(["/sbin/ldconfig", "-p"], check=True, capture_output=True, text=True).stdout
     copied = []
     for library in LIBRARIES:
-        found = re.search(rf"\b({re.escape(library)}\.\d+) .*=> (\S+)$", cache, re.MULTILINE)
-        if found is None:
+        match = re.search(rf"\b({re.escape(library)}\.\d+) .*=> (\S+)$", cache, re.MULTILINE)
+        if match is None:
             raise CannotAssemble(f"{library} is not installed on this machine: run scripts/setup")
-        shutil.copyfile(Path(found[2]).resolve(), target / found[1])
-        copied.append(found[1])
+        shutil.copyfile(Path(match[2]).resolve(), target / match[1])
+        copied.append(match[1])
     return [f"{' and '.join(copied)} were copied from this machine"]
 
 
@@ -171,7 +173,7 @@ def write_manifest(tree: Path, architecture: str, notes: list[str]) -> None:
 
 
 def pack(tree: Path, target: Path) -> None:
-    """Write the tree as a zip that depends on nothing but its content, symbolic links and modes included."""
+    """Write the tree as a reproducible zip file, preserving symbolic links and modes."""
     with zipfile.ZipFile(target, "w", zipfile.ZIP_DEFLATED) as archive:
         for path in sorted(p for p in tree.rglob("*") if p.is_symlink() or p.is_file()):
             entry = zipfile.ZipInfo(str(path.relative_to(tree)))

@@ -17,20 +17,20 @@ ROOT = Path(__file__).parents[1]
 
 _SUBJECT = b"Subject: [PATCH] "
 _NAME = re.compile(rb"^Patch: (\d{4}-[\w-]+\.patch)$\n?", re.MULTILINE)
-# This setting of the repository has the checksum of the patches that it was made from, or that it last wrote.
+# This git setting stores the checksum of the patches that the repository was created from, or last exported.
 _KNOWN_PATCHES = "engine.patches"
 _AUTHOR = ("-c", "user.name=HA Controller", "-c", "user.email=")
 
 
 def check_out(files: Files, patches: Path, repository: Path) -> None:
-    """Create `repository`. Its tag `pinned` has `files`, and each patch of the folder `patches` is a commit."""
+    """Create `repository`, with `files` at the tag `pinned` and one commit for each patch in `patches`."""
     if repository.exists():
         raise BuildError(f"{repository} exists, and may hold your work: delete it, or name another folder")
     texts = _read(patches)
     patching.apply_all(texts, files)
     repository.mkdir(parents=True)
     _git(repository, "init", "--initial-branch=main")
-    # With git's rules for C, a hunk names its function, and not a label in it.
+    # With git's rules for C, a hunk header names its function rather than a label inside it.
     _write({".git/info/attributes": b"* diff=cpp -text\n"}, repository)
     _commit(repository, files, b"The pinned source")
     _git(repository, "tag", "pinned")
@@ -91,10 +91,10 @@ def _commit(repository: Path, files: Files, message: bytes) -> None:
     _git(repository, *_AUTHOR, "commit", "--cleanup=verbatim", "--message", message.decode())
 
 
-def _git(repository: Path, *words: str) -> bytes:
-    """The user's settings stay out, because they would change the text of a diff."""
+def _git(repository: Path, *arguments: str) -> bytes:
+    """Run git without the user's configuration, which would change the text of a diff."""
     environment = {"PATH": os.environ["PATH"], "GIT_CONFIG_NOSYSTEM": "1"}
-    result = subprocess.run(["git", *words], cwd=repository, env=environment, capture_output=True, check=False)
+    result = subprocess.run(["git", *arguments], cwd=repository, env=environment, capture_output=True, check=False)
     if result.returncode:
         raise BuildError(f"git has failed in {repository}: {result.stderr.decode(errors='replace').strip()}")
     return result.stdout

@@ -107,14 +107,14 @@ def _yaml(name: str) -> Any:
 
 def _kind(setting: dict[str, Any], *, required: bool = False) -> str:
     default = setting.get("default")
-    shown = str(default).lower() if isinstance(default, bool) else default
-    more = ", required" if required else "" if default in (None, "") else f", by default `{shown}`"
-    return f"*{setting['type']}*{more}."
+    default_text = str(default).lower() if isinstance(default, bool) else default
+    suffix = ", required" if required else "" if default in (None, "") else f", by default `{default_text}`"
+    return f"*{setting['type']}*{suffix}."
 
 
 def _prose(text: str) -> str:
     """Escape what Markdown would take for HTML, outside of backticks."""
-    return re.sub(r"(`[^`]*`)|<", lambda found: found[1] or "&lt;", text.strip())
+    return re.sub(r"(`[^`]*`)|<", lambda match: match[1] or "&lt;", text.strip())
 
 
 def _help_prose(text: str) -> str:
@@ -232,12 +232,12 @@ def render(page: Path) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="write nothing; exit 1 if a page is outdated")
-    only_checks = parser.parse_args().check
+    check_only = parser.parse_args().check
     os.environ["PYTHON_COLORS"] = "0"  # The text must not depend on the terminal.
     for name in _PAGES:
         page = _ROOT / "docs/reference" / name
         text = render(page)
-        if not only_checks:
+        if not check_only:
             page.write_text(text)
         # Each Python's argparse breaks lines elsewhere.
         elif text.split() != page.read_text().split():

@@ -1,7 +1,7 @@
 """Run tox for scripts/test, and report the progress, the time and the tests of each environment.
 
-All output goes to build/test.log at once, and that of a failed environment to the terminal too. An environment that is
-named alone keeps the terminal.
+All output is written to build/test.log as it arrives, and a failed environment's output is also printed. If only one
+environment is named, tox writes directly to the terminal.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ JUNIT = Path("build/junit")  # tox.ini has pytest write ENVIRONMENT.xml there.
 TOX = Path(sys.executable).with_name("tox")
 
 POLL_SECONDS = 0.2
-# How often a long environment says how far it is: on a terminal, in one line that is written anew, and in a CI's log.
+# How often a long-running environment reports its progress: on a terminal, by rewriting one line, and in a CI log.
 TERMINAL_SECONDS = 1
 LOG_SECONDS = 60
 _ERROR_LENGTH = 400
-# These factors of tox choose a distribution's libdqlite.
+# These tox factors select a distribution's libdqlite.
 _UNPATCHED_FACTORS = {"system", "debian13"}
 _UNPATCHED = "this run used an unpatched libdqlite: see docs/reference/unpatched-libdqlite.md for its limitations"
 _ASK_IF_PINNED = "from dbaccessor.dqlite import native; print(native.load().pinned)"
 
-# tox's own lines: "unit: commands[0]> …" first, then "unit: OK ✔ in 7 seconds". The last environment's result stands
-# in the summary only: "  unit: OK (7 seconds)".
+# tox prints "unit: commands[0]> …" first, and then "unit: OK ✔ in 7 seconds". The last environment's result only
+# appears in the summary: "  unit: OK (7 seconds)".
 _BEGINS = re.compile(r"([\w.-]+): (?:install_\w+|freeze|commands\w*\[0\])> ")
 _ENDS = re.compile(r" *([\w.-]+): (OK|SKIP|FAIL)\b")
 _PERCENT = re.compile(r"\[ *(\d+)%\]$")
@@ -60,8 +60,8 @@ class Environment:
 class Progress:
     """Turns tox's output into a line for the beginning and the end of each environment.
 
-    `ended` has the environments so far. The output of a failed one is written as a whole. tox may start the next
-    environment before it prints the result of the last one.
+    `ended` lists the environments that have finished. A failed environment's output is printed in full. tox may start
+    the next environment before it prints the previous one's result.
     """
 
     def __init__(self, write: Callable[[str], object], terminal: bool, now: Callable[[], float]) -> None:
@@ -69,38 +69,40 @@ class Progress:
         self._write = write
         self._terminal = terminal
         self._now = now
-        self._name = ""  # of the environment that began last, while it runs
-        self._began: dict[str, float] = {}  # the environments whose result is still to come
+        self._name = ""  # The most recently started environment, while it is running.
+        self._start_times: dict[str, float] = {}  # The start times of the environments that have no result yet.
         self._output: dict[str, list[str]] = {}
-        self._told = 0.0
+        self._last_report = 0.0
         self._percent = ""
 
     def line(self, text: str) -> None:
-        if (begins := _BEGINS.match(text)) and begins[1] not in self._began:
-            self._name, self._percent = begins[1], ""
-            self._began[self._name] = self._told = self._now()
+        if (start_match := _BEGINS.match(text)) and start_match[1] not in self._start_times:
+            self._name, self._percent = start_match[1], ""
+            self._start_times[self._name] = self._last_report = self._now()
             self._output[self._name] = []
-            self._tell(self._name, "begins")
-        ends = _ENDS.match(text)
-        name = ends[1] if ends and ends[1] in self._began else self._name
+            self._report(self._name, "begins")
+        end_match = _ENDS.match(text)
+        name = end_match[1] if end_match and end_match[1] in self._start_times else self._name
         if name:
             self._output[name].append(text)
         if percent := _PERCENT.search(text):
             self._percent = f", {percent[1]} %"
-        if ends and ends[1] in self._began:
-            self._end(name, {"OK": "passed", "SKIP": "skipped", "FAIL": "FAILED"}[ends[2]])
+        if end_match and end_match[1] in self._start_times:
+            self._end(name, {"OK": "passed", "SKIP": "skipped", "FAIL": "FAILED"}[end_match[2]])
 
     def tick(self) -> None:
-        """Tell how far the environment is, where that is due."""
-        if self._name and self._now() - self._told >= (TERMINAL_SECONDS if self._terminal else LOG_SECONDS):
-            self._told = self._now()
-            self._tell(self._name, f"running for {duration(self._told - self._began[self._name])}{self._percent}")
+        """Report the current environment's progress, if a report is due."""
+        if self._name and self._now() - self._last_report >= (TERMINAL_SECONDS if self._terminal else LOG_SECONDS):
+            self._last_report = self._now()
+            self._report(
+                self._name, f"running for {duration(self._last_report - self._start_times[self._name])}{self._percent}"
+            )
 
     def _end(self, name: str, outcome: str) -> None:
-        seconds = self._now() - self._began.pop(name)
+        seconds = self._now() - self._start_times.pop(name)
         output = self._output.pop(name)
         self.ended.append(Environment(name, outcome, seconds))
-        self._tell(name, f"{outcome} in {duration(seconds)}")
+        self._report(name, f"{outcome} in {duration(seconds)}")
         if self._terminal:
             self._write("\n")
         if outcome == "FAILED":
@@ -108,7 +110,7 @@ class Progress:
         if name == self._name:
             self._name = ""
 
-    def _tell(self, name: str, text: str) -> None:
+    def _report(self, name: str, text: str) -> None:
         self._write(f"\r\033[K{name:<16}{text}" if self._terminal else f"{name:<16}{text}\n")
 
 
@@ -118,7 +120,7 @@ def duration(seconds: float) -> str:
 
 
 def tests_of(environment: Environment) -> Tests | None:
-    """Return what pytest counted, or None where no test has run."""
+    """Return pytest's counts, or None if no tests ran."""
     report = JUNIT / f"{environment.name}.xml"
     suite = ElementTree.parse(report).find("testsuite") if report.exists() else None
     if suite is None:
@@ -128,7 +130,7 @@ def tests_of(environment: Environment) -> Tests | None:
 
 
 def failures(environment: Environment) -> list[str]:
-    """Return a line for each failed test, with the beginning of its error. A CI often keeps only the end of a log."""
+    """Return a line for each failed test, with the start of its error. CI systems often keep only the end of a log."""
     report = JUNIT / f"{environment.name}.xml"
     cases = ElementTree.parse(report).iter("testcase") if report.exists() else ()
     return [
@@ -153,7 +155,7 @@ def _reason(skipped: ElementTree.Element) -> str:
 
 
 def is_unpatched(ran: Sequence[Environment]) -> bool:
-    """Another process loads the library, because the code under test may be broken."""
+    """Return whether an unpatched libdqlite was used. A subprocess checks, as the code under test may be broken."""
     if any(_UNPATCHED_FACTORS.intersection(environment.name.split("-")) for environment in ran):
         return True
     return subprocess.run([sys.executable, "-c", _ASK_IF_PINNED], capture_output=True, check=False).stdout == b"False\n"
@@ -163,9 +165,9 @@ def total(ran: Sequence[Environment]) -> Tests:
     """Add up all tests. An environment that failed without a failed test, as lint does, counts as one."""
     tests = [tests_of(environment) or Tests() for environment in ran]
     return Tests(
-        passed=sum(each.passed for each in tests),
+        passed=sum(counts.passed for counts in tests),
         failed=sum(max(t.failed, e.outcome == "FAILED") for t, e in zip(tests, ran, strict=True)),
-        skipped=sum(each.skipped for each in tests),
+        skipped=sum(counts.skipped for counts in tests),
     )
 
 
@@ -182,7 +184,7 @@ def table(ran: Sequence[Environment]) -> str:
 
 
 def only_environment(arguments: Sequence[str]) -> str | None:
-    """Return the environment that tox's arguments name, if it is one alone."""
+    """Return the environment that tox's arguments name, or None unless there is exactly one."""
     parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
     parser.add_argument("-e", default="")
     options = arguments[: arguments.index("--")] if "--" in arguments else arguments
@@ -191,8 +193,9 @@ def only_environment(arguments: Sequence[str]) -> str | None:
 
 
 def start(arguments: Sequence[str], output: IO[bytes] | None = None) -> subprocess.Popen[bytes]:
-    # Control-C reaches tox by itself, which then ends its tests in order. A job that is cancelled ends in the same way.
-    # Set before tox starts, which would inherit it if SIGINT were ignored here, as in a job of a shell's background.
+    # Ctrl-C reaches tox directly, which then stops its tests cleanly. A cancelled job is stopped in the same way.
+    # Install the handler before starting tox, which would otherwise inherit an ignored SIGINT, as in a shell's
+    # background job.
     signal.signal(signal.SIGINT, lambda *_: None)
     tox = subprocess.Popen([TOX, "run", *arguments], stdout=output, stderr=output)
     signal.signal(signal.SIGTERM, lambda *_: tox.send_signal(signal.SIGINT))
@@ -207,9 +210,9 @@ def follow(arguments: Sequence[str]) -> tuple[int, list[Environment]]:
     with LOG.open(errors="replace") as log:
         line, running = "", True
         while running:
-            running = tox.poll() is None  # Before the last look, so that nothing is missed.
-            while piece := log.readline():
-                line += piece
+            running = tox.poll() is None  # Check before the final read, so that no output is missed.
+            while chunk := log.readline():
+                line += chunk
                 if line.endswith("\n"):
                     progress.line(line)
                     line = ""
@@ -224,14 +227,14 @@ def main(arguments: Sequence[str]) -> int:
     JUNIT.mkdir(parents=True, exist_ok=True)
     for old in JUNIT.glob("*.xml"):
         old.unlink()
-    began = time.monotonic()
+    start_time = time.monotonic()
     if name := only_environment(arguments):
         status = start(arguments).wait()
-        ran = [Environment(name, "FAILED" if status else "passed", time.monotonic() - began)]
+        ran = [Environment(name, "FAILED" if status else "passed", time.monotonic() - start_time)]
     else:
         print(f"Output of all environments: {LOG}\n", flush=True)
         status, ran = follow(arguments)
-    if not ran:  # tox has said why.
+    if not ran:  # tox has already printed the reason.
         return status
     print(f"\n{table(ran)}\n" if len(ran) > 1 else "")
     print("".join(f"{line}\n" for line in skip_reasons(ran)), end="")
@@ -240,7 +243,7 @@ def main(arguments: Sequence[str]) -> int:
     if failed := [environment.name for environment in ran if environment.outcome == "FAILED"]:
         print("".join(f"{line}\n" for environment in ran for line in failures(environment)), end="")
         print(f"FAILED: {', '.join(failed)}")
-    print(f"{len(ran)} environment{'s' * (len(ran) != 1)} in {duration(time.monotonic() - began)}")
+    print(f"{len(ran)} environment{'s' * (len(ran) != 1)} in {duration(time.monotonic() - start_time)}")
     print(total(ran))
     return status
 

@@ -1,4 +1,4 @@
-"""Runs a command, and adds the lines that the processes of .venv run meanwhile to the file `.coverage`."""
+"""Runs a command, and adds the lines that .venv's processes execute in the meantime to `.coverage`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _QUIET_SECONDS = 1
 
 @contextlib.contextmanager
 def _probing() -> Iterator[socket.socket]:
-    """Put the probe into .venv, and yield the socket that it sends to. The units of localjuju see .venv too."""
+    """Install the probe in .venv, and yield the socket that it reports to. localjuju's units use .venv too."""
     address = Path(sys.prefix, "coverage.socket")
     module = Path(sysconfig.get_path("purelib"), "_coverage_probe.py")
     starter = module.with_suffix(".pth")
@@ -42,9 +42,9 @@ def _probing() -> Iterator[socket.socket]:
 
 
 def _receive(listener: socket.socket, command: subprocess.Popen[bytes]) -> Iterator[tuple[str, list[int]]]:
-    """Yield the name and the lines of each reported file, until the command has ended and no report waits."""
-    while (waiting := select.select([listener], [], [], _QUIET_SECONDS)[0]) or command.poll() is None:
-        if waiting:
+    """Yield each reported file's name and lines, until the command has exited and no report is pending."""
+    while (readable := select.select([listener], [], [], _QUIET_SECONDS)[0]) or command.poll() is None:
+        if readable:
             connection, _ = listener.accept()
             connection.settimeout(_QUIET_SECONDS)
             # A test may kill or freeze a process in the middle of its report.
@@ -54,13 +54,13 @@ def _receive(listener: socket.socket, command: subprocess.Popen[bytes]) -> Itera
 
 def main() -> int:
     names = {str(file): probe.identify(file) for folder in ("src", "lib") for file in (ROOT / folder).rglob("*.py")}
-    reached = collections.defaultdict[str, set[int]](set)
+    executed = collections.defaultdict[str, set[int]](set)
     with _probing() as listener, subprocess.Popen(sys.argv[1:]) as command:
         for name, lines in _receive(listener, command):
-            reached[name].update(lines)
+            executed[name].update(lines)
     data = coverage.CoverageData(ROOT / ".coverage")
     data.read()
-    data.add_lines({path: reached[name] for path, name in names.items()})
+    data.add_lines({path: executed[name] for path, name in names.items()})
     return command.returncode
 
 

@@ -1,4 +1,4 @@
-"""The part that runs in each process of .venv. It is copied there as one file, so it imports nothing of ours."""
+"""The probe that runs in every .venv process. It is copied there as a single file, so it imports none of our code."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _PRODUCT = ("*/dbaccessor/*", "*/controller/*", "*/charms/*", "*/src/*")
 
 
 def identify(file: Path) -> str:
-    """Return a name that a unit's copy of the file shares, and another version of the file does not."""
+    """Return an identifier that is the same for a unit's copy of the file, but differs between versions of it."""
     return f"{file.parent.name}/{file.name} {zlib.crc32(file.read_bytes())}"
 
 
@@ -38,15 +38,15 @@ class _Sender:
         self._repeating_pid: int | None = None
 
     def send(self) -> None:
-        """Send the lines of each file that has got new ones."""
-        grown = {}
+        """Send the lines of each file that has newly executed lines."""
+        updated = {}
         for path, lines in self._lines.copy().items():
             if len(lines) > self._sent_counts.get(path, 0):
                 with contextlib.suppress(OSError):
                     self._names[path] = self._names.get(path) or identify(Path(path))
-                    grown[path] = list(lines)
-        if grown and _deliver(self._address, [(self._names[path], lines) for path, lines in grown.items()]):
-            self._sent_counts |= {path: len(lines) for path, lines in grown.items()}
+                    updated[path] = list(lines)
+        if updated and _deliver(self._address, [(self._names[path], lines) for path, lines in updated.items()]):
+            self._sent_counts |= {path: len(lines) for path, lines in updated.items()}
 
     def keep_sending(self) -> None:
         if self._repeating_pid != os.getpid() and "dbaccessor" in sys.modules:
@@ -69,14 +69,14 @@ def _deliver(address: str, files: list[tuple[str, list[int]]]) -> bool:
     return False
 
 
-def _call_before(owner: object, name: str, first: Callable[[], None]) -> None:
+def _call_before(owner: object, name: str, callback: Callable[[], None]) -> None:
     original = getattr(owner, name)
 
-    def both(*arguments: Any) -> Any:
-        first()
+    def wrapper(*arguments: Any) -> Any:
+        callback()
         return original(*arguments)
 
-    setattr(owner, name, both)
+    setattr(owner, name, wrapper)
 
 
 def start(address: str) -> None:
@@ -94,5 +94,5 @@ def start(address: str) -> None:
     atexit.register(sender.send)
     _call_before(os, "_exit", sender.send)
     _call_before(os, "execv", sender.send)
-    # A process that has one thread keeps only that one, because it may want to enter a namespace.
+    # Do not add a thread to a single-threaded process, because it may need to enter a namespace.
     _call_before(threading.Thread, "start", sender.keep_sending)
