@@ -1,4 +1,4 @@
-"""Keeps a failed test from failing the next one too."""
+"""Prevents a failed test from making the next one fail too."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ def pytest_exception_interact(node: pytest.Item | pytest.Collector) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
-    """Free what a failed test left open before the next one begins.
+    """Release what a failed test left open before the next one starts.
 
-    Its databases and connections, which nobody has closed, are still in the frames of its traceback. They would be
-    collected in the midst of another test, and each of them warns: that test failed as well.
+    Its unclosed databases and connections are still referenced by the traceback's frames. Otherwise they would be
+    collected during another test, and their warnings would fail that test too.
     """
     try:
         return (yield)
     finally:
         if item.stash.get(_FAILED, False):
-            for name in ("last_type", "last_value", "last_traceback", "last_exc"):  # Kept there for debuggers.
+            for name in ("last_type", "last_value", "last_traceback", "last_exc"):  # pytest keeps these for debuggers.
                 with contextlib.suppress(AttributeError):
                     delattr(sys, name)
             with warnings.catch_warnings():

@@ -1,4 +1,4 @@
-"""Where namespaces are refused, the quick demo runs real controllers on loopback addresses."""
+"""When namespaces are unavailable, the quick demo runs real controllers on loopback addresses."""
 
 import contextlib
 import json
@@ -73,7 +73,7 @@ def test_failed_deploy_ends_the_demo_with_the_controller_s_error(folder):
 
 @pytest.mark.long
 @pytest.mark.parametrize("words", [[], ["--quick", "--keep"]])
-def test_other_forms_name_the_one_that_works(folder, words):
+def test_unsupported_variants_suggest_the_one_that_works(folder, words):
     with started(folder, *words) as demo:
         told, _ = demo.communicate()
 

@@ -1,4 +1,4 @@
-"""A program sees today what it saw on each release, and its work costs no more.
+"""Programs see the same behaviour as on each release, and their work costs no more.
 
 The programs are in `programs.compared`. tests/golden/released-differences.txt has the accepted differences.
 """
@@ -44,14 +44,14 @@ def libraries():
 
 
 def agrees(today, released):
-    """A busy machine adds to some rounds of a count, so today's best round is compared with a typical released one."""
+    """Compare the current best round with a typical released one, because a busy machine inflates some rounds."""
     if isinstance(today, dict):
         return min(today["counts"]) <= statistics.median(released["counts"]) + today["slack"]
     return today == released
 
 
 def check(facts):
-    """Fail with each difference that is not accepted. `facts` has those of each version."""
+    """Fail on every difference that is not accepted. `facts` has each version's observations."""
     lines = [line.split(" | ") for line in ACCEPTED.read_text().splitlines() if line and not line.startswith("#")]
     found = []
     assert facts["today"]

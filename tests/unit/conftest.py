@@ -1,7 +1,7 @@
-"""What all unit tests share: how many examples a property is tried with, and which waits they do without.
+"""Shared setup for the unit tests: the number of examples per property, and the waits that are skipped.
 
-Every run tries a few examples of each property, always the same ones. `tox -e long` selects the properties as well, and
-tries many, at random. HA_CONTROLLER_FUZZ=N tries N of them in either.
+A normal run tries the same few examples of each property. `tox -e long` also selects the properties, and tries many
+random examples. HA_CONTROLLER_FUZZ=N sets the number in either case.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def _is_long(config: pytest.Config) -> bool:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Load the profile before any module with a property is imported: decorators read it then."""
+    """Load the profile before any module with a property is imported, because the decorators read it at import."""
     config.addinivalue_line("markers", "properties: tries properties in its own way; a long run selects it as well")
     # After `gc.freeze`, Hypothesis on Python 3.14 does not find the owner of its own generator.
     config.addinivalue_line("filterwarnings", "ignore:It looks like `register_random` was passed")
@@ -33,7 +33,7 @@ def pytest_configure(config: pytest.Config) -> None:
         "unit",
         max_examples=int(os.environ.get("HA_CONTROLLER_FUZZ", _MANY if many else _FEW)),
         derandomize=not many,
-        # No example has a limit of its own: how long it takes depends on what else the machine does.
+        # No per-example deadline, because the duration depends on the machine's load.
         deadline=None,
         suppress_health_check=[HealthCheck.too_slow],
     )
@@ -42,7 +42,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Let a long run select the properties, which are part of every other run too."""
+    """Make a long run also select the properties, which every other run includes too."""
     if not _is_long(config):
         return
     for item in items:
@@ -51,21 +51,21 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_collection_finish() -> None:
-    """Leave thousands of tests out of each search for garbage, of which some tests ask for one."""
+    """Exclude the thousands of collected tests from garbage collections, which some tests trigger explicitly."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(10_000, 20, 20)  # With the usual one, these searches took a twentieth of the time.
+    gc.set_threshold(10_000, 20, 20)  # With the default threshold, collections took 5% of the time.
 
 
 @pytest.fixture
 def tries() -> int:
-    """As many as there are examples of a property: for tests that throw dice of their own."""
+    """The number of examples per property, for tests that generate their own random input."""
     return settings().max_examples
 
 
 @pytest.fixture(autouse=True)
 def _no_fsync() -> Iterator[None]:
-    """Do not wait for the disk: no power fails here. Tests of what is synced put their own function there."""
+    """Skip fsync, because no power fails here. Tests that check what is synced install their own function."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(os, "fsync", lambda _: None)
         yield

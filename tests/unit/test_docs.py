@@ -1,4 +1,4 @@
-"""The documents keep up with the tree: each file they name exists, each link leads somewhere."""
+"""The documentation matches the tree: every file that it names exists, and every link resolves."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def exists(name: str) -> bool:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_no_page_is_left_without_a_way_to_it(page: Path):
+def test_every_page_is_reachable(page: Path):
     if page.parent == ROOT:
         return
     others = (other for other in PAGES if other != page)

@@ -1,6 +1,6 @@
 """The manual's code blocks fit the page, and name only actions, options and hactl commands that exist.
 
-This also covers the examples that no test can type, because they need Charmhub, an offer or a cloud.
+This also covers the examples that no test can run, because they need Charmhub, an offer or a cloud.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def test_options_exist():
 
 
 @pytest.mark.parametrize("command", ["hactl", r".* -- +hactl"])
-def test_hactl_has_the_verbs_and_their_options(command: str):
+def test_hactl_has_the_subcommands_and_their_options(command: str):
     verbs = typer.main.get_command(app).commands
 
     for arguments in arguments_of(command):

@@ -1,4 +1,4 @@
-"""The Python examples of the documentation, today's and the released ones: what they import exists, and types fit."""
+"""The documentation's Python examples, current and released, import names that exist and pass type checking."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def examples(pages: list[Path]) -> list[object]:
 
 @pytest.mark.parametrize("program", examples([page for page in RELEASED if not str(page).endswith(RUN_AS_TYPED)]))
 def test_released_example_still_imports(program: str, monkeypatch: pytest.MonkeyPatch):
-    """What the programs do is in tests/functional; here nothing is run that would need a controller."""
+    """tests/functional checks what the programs do. Nothing that needs a controller is run here."""
     monkeypatch.setattr(asyncio, "run", lambda coroutine: coroutine.close())
 
     exec(compile(program, "example.py", "exec"), {"__name__": "example"})

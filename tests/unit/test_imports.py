@@ -1,4 +1,4 @@
-"""The rules for imports that import-linter cannot state.
+"""Import rules that import-linter cannot express.
 
 import-linter reads only packages, which src/ is not. It also does not count the `__init__.py` of a module's parents.
 """
@@ -22,7 +22,7 @@ TREES = {"dbaccessor": "lib", "controller": "lib", "localjuju": "tools", "demo":
 
 @functools.cache
 def modules() -> dict[str, Path]:
-    """Every module of ours: dotted name -> file. Those of src/ are named src.<module>."""
+    """Map the dotted name of each of our modules to its file. Those in src/ are named src.<module>."""
     found = {}
     for package, tree in (("src", "."), *TREES.items()):
         base = ROOT / tree
@@ -34,7 +34,7 @@ def modules() -> dict[str, Path]:
 
 @functools.cache
 def imports(name: str, for_types_too: bool = False) -> frozenset[str]:
-    """The dotted names that module `name` imports when it runs, ours and others'."""
+    """Return the dotted names that module `name` imports at run time, including third-party ones."""
     path = modules()[name]
     package = name.split(".") if path.name == "__init__.py" else name.split(".")[:-1]
     found: set[str] = set()
@@ -57,7 +57,7 @@ def _tree(path: Path) -> ast.AST:
 
 
 def _statements(node: ast.AST, for_types_too: bool) -> Iterator[ast.AST]:
-    """Yield all statements below this one that run, without the expressions, which are far more."""
+    """Yield all nested statements that are executed, skipping expressions, which are far more numerous."""
     for part in ("body", "orelse", "handlers", "finalbody", "cases"):
         for child in getattr(node, part, ()):
             if for_types_too or not _is_for_type_checkers(child):
@@ -70,7 +70,7 @@ def _is_for_type_checkers(node: ast.AST) -> bool:
 
 
 def reach(name: str) -> set[str]:
-    """Everything that importing `name` makes Python run: transitively, and parent packages too."""
+    """Return every module that importing `name` executes, transitively and including parent packages."""
     seen: set[str] = set()
     todo = [name]
     while todo:
@@ -101,7 +101,7 @@ def offenders(importers: list[str], *forbidden: str) -> list[str]:
     ]
 
 
-def test_the_charm_takes_from_lib_only_the_formats_of_files_and_the_socket():
+def test_charm_imports_only_the_file_and_socket_formats_from_lib():
     allowed = {
         "controller.api.interfaces",
         "controller.api.scopes",
@@ -147,7 +147,7 @@ def test_neither_the_libraries_nor_localjuju_import_the_charm():
 
 
 def test_no_two_parts_of_the_charm_import_each_other():
-    """A part is a folder, or a module on top. A circle through several parts counts too."""
+    """A part is a package or a top-level module. A cycle through several parts also counts."""
     needs = collections.defaultdict(set)
     for importer in below("src"):
         part = importer.split(".")[1]
@@ -156,8 +156,8 @@ def test_no_two_parts_of_the_charm_import_each_other():
     assert "reconcile" in list(graphlib.TopologicalSorter(needs).static_order())
 
 
-def test_no_circle_of_imports_goes_through_two_modules_not_even_for_type_checkers():
-    """A package may offer the names of its own modules."""
+def test_no_import_cycle_between_modules_even_for_type_checkers():
+    """A package may re-export names from its own modules."""
     needs = {
         importer: {name for name in imports(importer, True) & modules().keys() if not name.startswith(f"{importer}.")}
         for importer in modules()
@@ -166,7 +166,7 @@ def test_no_circle_of_imports_goes_through_two_modules_not_even_for_type_checker
     assert len(list(graphlib.TopologicalSorter(needs).static_order())) == len(modules())
 
 
-def test_each_workaround_names_its_versions_its_test_and_its_end():
+def test_each_workaround_names_its_versions_its_test_and_its_removal_condition():
     for name in [
         *below("dbaccessor.dqlite.workarounds")[1:],
         "dbaccessor.sql.column_types",

@@ -1,6 +1,6 @@
-"""Each limit of docs/reference/limits.md that needs no node holds at its value, and is refused just above it.
+"""Each limit in docs/reference/limits.md that needs no node is accepted at its value, and rejected just above it.
 
-tests/functional/dbaccessor/dbapi/test_limits.py has those of the database. The numbers are written out, as in the
+tests/functional/dbaccessor/dbapi/test_limits.py covers the database's limits. The numbers are written out, as in the
 manual.
 """
 

@@ -1,4 +1,4 @@
-"""Every Python name that a release has shown still works at its path. `programs.released_api` makes the lists."""
+"""Every Python name that a release documented still works at its path. `programs.released_api` generates the lists."""
 
 import inspect
 import itertools
@@ -77,7 +77,7 @@ def test_a_row_that_0_4_0_has_pickled_is_a_row():
     assert b"cdbaccessor\nRow\n" in pickle.dumps(row, 2), "0.4.0 must find the class too"
 
 
-def test_a_moved_module_is_found_beside_the_folder_that_an_upgrade_has_left(tmp_path):
+def test_moved_module_is_found_despite_a_directory_left_by_an_upgrade(tmp_path):
     shutil.copytree(ROOT / "lib/dbaccessor", tmp_path / "dbaccessor", copy_function=os.symlink)
     (tmp_path / "dbaccessor/tls/__pycache__").mkdir(parents=True, exist_ok=True)
     program = "import dbaccessor; print(dbaccessor.tls.handshake.Keyring is dbaccessor.tls.Keyring)"

@@ -1,4 +1,4 @@
-"""The frozen requirements: exact, complete for the ranges of pyproject.toml, and without anybody's address."""
+"""The pinned requirements are exact, cover the ranges in pyproject.toml, and contain no server addresses."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def lines(name: str) -> list[str]:
 
 
 def pins(name: str) -> dict[str, str]:
-    """Distribution (normalized) -> exact version."""
+    """Map each normalized distribution name to its exact version."""
     found = {}
     for line in lines(name):
         if not line.startswith("-r "):
@@ -88,7 +88,7 @@ def test_the_test_environments_add_to_the_runtime_and_change_nothing_in_it(name:
 
 
 def test_the_quick_tests_need_no_charmcraft():
-    """It needs pygit2, which gets its wheel for a new Python late, and cannot be compiled without libgit2."""
+    """charmcraft needs pygit2, whose wheels lag behind new Python versions, and which needs libgit2 to compile."""
     assert {"charmcraft", "pygit2"} <= pins("tests/packing/requirements.txt").keys() - pins(
         "tests/requirements.txt"
     ).keys()
@@ -96,7 +96,7 @@ def test_the_quick_tests_need_no_charmcraft():
 
 @pytest.mark.parametrize("has_charmcraft", [False, True], ids=["quick", "full"])
 def test_the_frozen_files_name_every_package_that_their_packages_need(has_charmcraft: bool):
-    """scripts/setup installs exactly these files, without looking at what a package asks for."""
+    """scripts/setup installs exactly these files, without resolving dependencies."""
     frozen = pins("requirements.txt") | pins("tests/requirements.txt")
     if has_charmcraft:
         if importlib.util.find_spec("charmcraft") is None:

@@ -1,4 +1,4 @@
-"""Every script can be asked what it does, is executable and is valid shell."""
+"""Every script has help text, is executable and is valid shell."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_scripts_are_executable_and_parse(script: Path):
         subprocess.run(["bash", "-n", script], check=True, timeout=10)
 
 
-def test_demo_and_setup_refuse_what_they_do_not_know():
+def test_demo_and_setup_reject_unknown_arguments():
     for script in ("setup", "demo"):
         done = subprocess.run(
             [ROOT / "scripts" / script, "--no-such-option"], capture_output=True, timeout=60, check=False

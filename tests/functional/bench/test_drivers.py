@@ -1,4 +1,4 @@
-"""The parts of the bench that use `dbaccessor.connect` work, in one short round."""
+"""Runs one short round of the benchmarks that use `dbaccessor.connect`."""
 
 import pytest
 
@@ -58,7 +58,7 @@ def test_callers_and_replication_of_both_sides_have_the_delay(tmp_path):
 
 
 @pytest.mark.long
-def test_commits_are_timed_beside_busy_threads(tmp_path):
+def test_commits_are_timed_with_concurrent_busy_threads(tmp_path):
     found = {}
 
     busy_program.measure(lambda name, ms: found.setdefault(name, [ms]), tmp_path, 1, 0.5)

@@ -1,4 +1,4 @@
-"""The part of the bench that measures growing data works, with little data."""
+"""Runs the data growth benchmark with a small data set."""
 
 from __future__ import annotations
 

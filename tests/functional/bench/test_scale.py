@@ -1,4 +1,4 @@
-"""The part of the bench that measures many models and agents works, with few."""
+"""Runs the scale benchmark with a few models and agents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Real controllers, members and nodes for the tests of dbaccessor."""
+"""Fixtures that provide real controllers, members and nodes for the dbaccessor tests."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def nodes(tmp_path: Path) -> Iterator[InProcess]:
 
 @pytest.fixture
 def three(tmp_path: Path) -> Iterator[Processes]:
-    """Three nodes in processes of their own, not started yet."""
+    """Three nodes in separate processes, not yet started."""
     cluster = Processes(tmp_path, 3)
     yield cluster
     cluster.close()
@@ -70,5 +70,5 @@ def three(tmp_path: Path) -> Iterator[Processes]:
 
 @pytest.fixture
 def cluster(tmp_path: Path):
-    with Cluster(tmp_path, tls=True) as made:
-        yield made
+    with Cluster(tmp_path, tls=True) as loopback_cluster:
+        yield loopback_cluster

@@ -1,4 +1,4 @@
-"""The embedding API on real nodes: a DbAccessor in this process, beside controllers in separate processes."""
+"""The embedding API on real nodes: a DbAccessor in this process, with controllers in separate processes."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ def test_accessor_reports_missing_conf_and_refuses_a_used_directory(
 
 
 def assert_gone(cluster: Cluster, accessor: DbAccessor) -> None:
-    """Nothing of it runs any more, and the directory may have another owner."""
+    """Assert that nothing of the accessor is still running, and that the directory can be locked again."""
     assert accessor._task.done()
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -172,10 +172,10 @@ def test_failed_accessor_stop_leaves_nothing_running(cluster: Cluster, monkeypat
 
 
 @pytest.mark.parametrize("stopping", [False, True])
-def test_accessor_block_raises_the_error_that_ended_the_node(
+def test_accessor_block_raises_the_error_that_stopped_the_node(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, stopping: bool
 ):
-    """This also holds if the error comes while the block exits. The task that ran the block is not cancelled later."""
+    """This holds even if the error occurs while the block exits. The block's task is not cancelled afterwards."""
     reason = RuntimeError("a call into the library did not come back")
 
     async def fail(_: object) -> None:
@@ -210,7 +210,7 @@ def test_accessor_block_raises_the_error_that_ended_the_node(
 def test_worker_failure_during_node_start_releases_the_directory(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, founded: bool
 ):
-    """The program may enter the accessor again. A node's start cannot be cancelled, also during founding."""
+    """The program may re-enter the accessor. A node's startup cannot be cancelled, even during a bootstrap."""
     starting, failing = asyncio.Event(), threading.Event()
     start = Node.start
 
@@ -257,7 +257,7 @@ def test_listen_failure_raises_not_ready_with_a_remedy(cluster: Cluster):
     asyncio.run(run())
 
 
-def test_missing_library_raises_library_too_old_at_once(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
+def test_missing_library_raises_library_too_old_immediately(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
     def load() -> None:
         raise errors.LibraryTooOld("libdqlite >= 1.18.1 is needed")
 

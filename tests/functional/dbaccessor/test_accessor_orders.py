@@ -1,4 +1,4 @@
-"""Operations on an embedded node through DbAccessor: backup, metrics, leaving, and going on alone."""
+"""Operations on an embedded node through DbAccessor: backup, metrics, leaving, and continuing alone."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def test_metrics_are_current_and_include_the_program_version(cluster: Cluster):
     on_one(cluster, play, version=7)
 
 
-def test_an_embedded_member_leaves_for_good_and_the_others_go_on(cluster: Cluster):
+def test_embedded_member_leaves_permanently_and_the_others_continue(cluster: Cluster):
     async def play() -> None:
         cluster.form(2)
         cluster.configure([0, 1, 2])

@@ -1,7 +1,7 @@
-"""Any schema and rows survive import, snapshot, restart, join, backup, restore and export, and then equal SQLite's.
+"""Random schemas and rows still match SQLite's after import, snapshot, restart, join, backup, restore and export.
 
-The reference is a plain file on the engine's SQLite. The default run plays one seed. The long test plays fresh seeds
-for HA_CONTROLLER_CONTENT_SECONDS, or repeats those in HA_CONTROLLER_SEEDS.
+The reference is a plain file on the engine's SQLite. The default run uses one seed. The long test tries fresh seeds for
+HA_CONTROLLER_CONTENT_SECONDS, or repeats those in HA_CONTROLLER_SEEDS.
 """
 
 from __future__ import annotations

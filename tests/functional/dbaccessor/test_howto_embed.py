@@ -1,4 +1,4 @@
-"""The examples of docs/how-to/embed-dbaccessor.md run unchanged, and survive what the page promises."""
+"""The examples in docs/how-to/embed-dbaccessor.md run unchanged, and survive the failures that the guide describes."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ SECONDS = 40
 
 
 def programs(text: str) -> dict[str, str]:
-    """The programs in this Markdown text, by the name that their first line gives them."""
+    """Return the programs in this Markdown text, keyed by the name in their first line."""
     blocks = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     return {name[1]: block for block in blocks if (name := re.match(r'"""([\w-]+\.py): ', block))}
 
 
 class Inventory:
-    """The processes of the example, each with a state directory below one folder."""
+    """The example's processes, each with a state directory under a common parent."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -55,7 +55,7 @@ class Inventory:
         return self.folder / str(n)
 
     def errors(self, n: int) -> Path:
-        """What it has written to its standard error since its last start."""
+        """Return what the process has written to stderr since it last started."""
         return self.folder / f"{n}.errors"
 
     def address(self, n: int) -> str:
@@ -80,7 +80,7 @@ class Inventory:
             self._spawn(n, *self.relocate(command).split()[1:])
 
     def relocate(self, text: str) -> str:
-        """Replace the page's folder and addresses with those of this test."""
+        """Replace the guide's directory and addresses with this test's."""
         text = text.replace("/tmp/inventory", str(self.folder))
         return re.sub(r"127\.0\.0\.(\d)", lambda found: self.address(int(found[1]) - 1), text)
 
@@ -92,7 +92,7 @@ class Inventory:
         self.running[n] = process
 
     def certify(self) -> list[str]:
-        """Run the page's commands that make certificates. Return them."""
+        """Run the guide's commands that create certificates, and return those commands."""
         commands = re.findall(r"^ *(python -m dbaccessor.authority (?:found|sign) .*)", PAGE, re.MULTILINE)
         for command in commands:
             here = self.relocate(command).replace("~/inventory-ca", f"{self.folder}/ca")
@@ -101,7 +101,7 @@ class Inventory:
         return commands
 
     def run(self, *words: str, library: str = "") -> str:
-        """Run Python to its end; return what it printed. `library`: where it would look for libdqlite."""
+        """Run Python to completion and return its output. `library` is where it would look for libdqlite."""
         environment = {**ENVIRONMENT, native.LIBRARY_VARIABLE: library} if library else ENVIRONMENT
         done = subprocess.run(
             [sys.executable, *words],
@@ -116,7 +116,7 @@ class Inventory:
         return done.stdout
 
     def counts(self, numbers: Sequence[int]) -> list[int]:
-        """What each process counts as soon as it serves."""
+        """Return each process's count, once it is serving."""
         found = []
         for n in numbers:
             line = self._line(n)
@@ -170,7 +170,7 @@ def inventory(tmp_path: Path) -> Iterator[Inventory]:
 
 @pytest.mark.long
 @pytest.mark.slow
-def test_inventory_founds_once_grows_and_survives_restarts_and_losses(inventory: Inventory):
+def test_inventory_bootstraps_once_grows_and_survives_restarts_and_losses(inventory: Inventory):
     three, four = range(3), range(4)
     inventory.start_as_typed()
     assert sorted(inventory.counts(three)) == [1, 2, 3]
@@ -242,7 +242,7 @@ def test_ends_on_error_exits_inventory_and_a_new_process_serves(inventory: Inven
 
 
 def visit(url: str) -> int:
-    """What the page's web service answers, as soon as it listens. It counts visits, so none is repeated."""
+    """Return the web service's response, once it is listening. It counts visits, so a visit is never retried."""
     deadline = time.monotonic() + SECONDS
     while True:
         try:
@@ -345,7 +345,7 @@ def test_running_members_drop_a_departed_one_without_a_restart(inventory: Invent
 
 
 @pytest.mark.long
-def test_tls_cluster_forms_serves_outside_connector_and_last_member_goes_on_alone(
+def test_tls_cluster_forms_serves_outside_connector_and_last_member_continues_alone(
     inventory: Inventory,
 ):
     commands = inventory.certify()

@@ -1,4 +1,4 @@
-"""Large values over slow networks: they are committed at the first try, and cost no leader its leadership."""
+"""Large values on slow networks are committed on the first attempt, and do not cause a leader change."""
 
 from __future__ import annotations
 

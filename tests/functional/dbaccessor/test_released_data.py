@@ -1,4 +1,4 @@
-"""Data of released versions is read completely: the state directories and a backup of each format in tests/golden."""
+"""Data from released versions is fully readable: the state directories and backups in tests/golden."""
 
 from __future__ import annotations
 
@@ -260,7 +260,7 @@ with Members(root) as members:
 
 
 def check_members_with_snapshots(root, number, cluster_id, position, further_answers):
-    """Return the lines that the story has printed. Each query begins with the name of its database."""
+    """Return the lines that the scenario printed. Each query begins with the name of its database."""
     folder = RELEASED / f"format-{number}"
     unpack_members_of_connect(folder, root)
     answers = {

@@ -38,7 +38,7 @@ def test_failed_patch_is_rolled_back_and_retried(cluster: Cluster):
 
 
 def test_patch_that_rebuilds_a_table_keeps_referring_rows(cluster: Cluster):
-    """SQLite's own way to change a column: new table, copy, drop, rename. Foreign keys would delete or blank them."""
+    """SQLite alters a column by create, copy, drop and rename. Foreign keys would delete or null the referring rows."""
     tables = """CREATE TABLE customer (id INTEGER PRIMARY KEY, credit TEXT);
     CREATE TABLE purchase (id INTEGER PRIMARY KEY, customer INTEGER REFERENCES customer (id) ON DELETE CASCADE);
     CREATE TABLE visit (id INTEGER PRIMARY KEY, customer INTEGER REFERENCES customer (id) ON DELETE SET NULL);
@@ -111,7 +111,7 @@ def test_duplicate_patch_number_raises_value_error(cluster: Cluster):
 
 
 def test_contracting_patch_waits_until_all_controllers_are_upgraded(cluster: Cluster):
-    """Another controller has reported version 1: the patch that it could not read waits; at 2 it runs."""
+    """While another controller reports version 1, the patch that it could not read waits. At version 2 it runs."""
 
     async def other(accessor: DbAccessor, version: int) -> None:
         async def write(tx: Transaction) -> None:
@@ -266,7 +266,7 @@ def test_two_ledgers_number_their_patches_separately_in_one_database(cluster: Cl
 
 
 def test_controller_older_than_the_database_asks_for_a_refresh(cluster: Cluster):
-    """Like a unit that was refreshed to an older version: it may not write its row, so it never serves."""
+    """Like a unit that was downgraded, it is not allowed to write its row, so it never serves."""
 
     async def need_more(accessor: DbAccessor) -> None:
         async def write(tx: Transaction) -> None:
@@ -315,7 +315,9 @@ def test_users_table_with_the_name_of_a_ledger_is_left_alone(cluster: Cluster):
     on_one(cluster, play)
 
 
-def test_users_table_is_not_taken_for_the_mark_of_a_deleted_database(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
+def test_users_table_is_not_mistaken_for_the_marker_of_a_deleted_database(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+):
     async def play(accessor: DbAccessor) -> None:
         await accessor.create_database("m")
         database = accessor.database("m")

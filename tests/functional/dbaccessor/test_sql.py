@@ -25,7 +25,7 @@ ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELEC
 
 
 def under_way(cluster: Cluster) -> int:
-    """How many requests to the database t the controller has under way."""
+    """Return how many requests to database t the controller has in progress."""
     code, text = unix_http.request(cluster.state_dir(0) / unix_http.CONTROL, "GET", "/metrics", b"", 10)
     assert code == 200
     lines = [x for x in text.decode().splitlines() if x.startswith('juju_db_requests_total{namespace="t"}')]
@@ -33,7 +33,7 @@ def under_way(cluster: Cluster) -> int:
 
 
 class Terminal:
-    """A shell of hactl's in a terminal of its own. A context manager that ends it."""
+    """A context manager that runs a hactl shell in its own terminal."""
 
     def __init__(self, *arguments: object) -> None:
         self._keyboard, screen = pty.openpty()
@@ -62,7 +62,7 @@ class Terminal:
         os.write(self._keyboard, text.encode())
 
     def read_until(self, words: str, seconds: float = 20) -> str:
-        """Return what was shown since the last time, up to these words."""
+        """Return the output since the last call, up to this text."""
         deadline = time.monotonic() + seconds
         while words not in self._screen:
             left = deadline - time.monotonic()

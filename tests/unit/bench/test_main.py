@@ -38,7 +38,7 @@ class Said:
 
 
 class Members:
-    """Stands in for bench.cluster.Cluster."""
+    """A fake bench.cluster.Cluster."""
 
     def __init__(self, said: Said) -> None:
         self._said = said
@@ -69,7 +69,7 @@ class Members:
 
 
 def grow(said: Said, note: Callable[[str, float], None]) -> None:
-    """Everything costs as much for each MB, at every size."""
+    """Report the same cost per MB at every size."""
     for megabytes in (10, 100, 1000):
         for name in ("join", "backup", "restore"):
             note(f"{name} at {megabytes} MB, s", megabytes / 10)

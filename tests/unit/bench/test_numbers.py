@@ -1,4 +1,4 @@
-"""Medians, percentiles and ratios of a bench."""
+"""The benchmark's medians, percentiles and ratios."""
 
 from __future__ import annotations
 

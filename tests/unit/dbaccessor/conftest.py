@@ -27,7 +27,7 @@ PEER = Answer(
 
 @pytest.fixture
 def proxy() -> Iterator[Proxy]:
-    """A real proxy on loopback whose node is not running (the loop that made it runs on a thread)."""
+    """A real proxy on loopback whose node is not running. Its event loop runs on a separate thread."""
 
     async def refuse(_: object) -> Outcome:
         return Outcome(False, "not here")
@@ -35,12 +35,12 @@ def proxy() -> Iterator[Proxy]:
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
-    made = Proxy(refuse, lambda _: None)
-    made.facts = PEER
-    made.start()
-    asyncio.run_coroutine_threadsafe(made.listen("127.0.0.1", free_port()), loop).result(5)
-    yield made
-    asyncio.run_coroutine_threadsafe(made.stop(), loop).result(5)
+    server = Proxy(refuse, lambda _: None)
+    server.facts = PEER
+    server.start()
+    asyncio.run_coroutine_threadsafe(server.listen("127.0.0.1", free_port()), loop).result(5)
+    yield server
+    asyncio.run_coroutine_threadsafe(server.stop(), loop).result(5)
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
     loop.close()
@@ -48,5 +48,5 @@ def proxy() -> Iterator[Proxy]:
 
 @pytest.fixture(autouse=True)
 def _patient_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let a proxy wait as long for a handshake as its caller does. A test of this timeout sets its own."""
+    """Make a proxy wait as long for a handshake as its caller does. Tests of this timeout set their own."""
     monkeypatch.setattr("dbaccessor.member.proxy.proxy._PREAMBLE_SECONDS", timings.PATIENT.connect_tls_seconds)

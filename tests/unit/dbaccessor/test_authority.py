@@ -1,4 +1,4 @@
-"""`authority`: its certificates are accepted, also during a rotation, and its errors name a remedy."""
+"""`authority`: its certificates are accepted, even during a rotation, and its errors include a remedy."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_members_and_clients_recognise_each_other(own: Path, tmp_path: Path):
     assert run_handshake(client, one) == (Peer("1"), Peer(""))
 
 
-def test_files_and_folders_are_for_their_owner_only(own: Path):
+def test_files_and_directories_are_accessible_only_to_their_owner(own: Path):
     authority.sign(own, "0", own.parent / "0")
 
     folder = own.parent / "0" / cert_files.DIRECTORY

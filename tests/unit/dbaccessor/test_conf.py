@@ -1,4 +1,4 @@
-"""controller.conf: what is accepted, what is refused with which sentence, and what a bad file cannot do."""
+"""controller.conf: what is accepted, what is rejected with which message, and what a bad file cannot do."""
 
 from __future__ import annotations
 
@@ -99,8 +99,8 @@ def test_garbage_is_refused(text):
         parse(text)
 
 
-def test_every_torn_beginning_of_a_file_is_refused_or_complete():
-    """A reader sees a prefix while the file is written in place. No prefix may pass for another configuration."""
+def test_every_prefix_of_a_file_is_refused_or_complete():
+    """A reader sees a prefix while the file is written in place. No prefix may parse as a different configuration."""
     whole = parse(GOOD)
     for length in range(len(GOOD)):
         try:
@@ -153,7 +153,7 @@ class TestReader:
         assert str(path) in (reader.problem or "")
         assert not reader.read(), "the same bad file is reported once"
 
-    def test_the_problem_goes_when_the_file_is_good_again(self, path):
+    def test_problem_clears_when_the_file_is_valid_again(self, path):
         reader = ConfReader(path)
         path.write_text("garbage: [")
         reader.read()

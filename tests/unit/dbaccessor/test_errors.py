@@ -1,4 +1,4 @@
-"""Every code becomes the class that says what the caller can do."""
+"""Every error code maps to the exception class that tells the caller what to do."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_an_index_that_does_not_match_its_table_is_refused_and_not_retried(chang
 
 
 @pytest.mark.parametrize("code", DOUBTFUL)
-def test_doubtful_codes_make_writes_indefinite_and_spoil_the_connection(code: int):
+def test_ambiguous_codes_make_writes_indefinite_and_spoil_the_connection(code: int):
     assert type(errors.from_failure(code, "text", changes=True)) is errors.Indefinite
     assert type(errors.from_failure(code, "text", changes=False)) is (
         errors.Refused if code == errors.ROW else errors.NotReady
@@ -105,7 +105,7 @@ def test_every_primary_code_of_sqlite_is_in_one_of_the_tables():
     assert NOTHING_DONE.keys() & DOUBTFUL.keys() == set()
 
 
-def test_every_code_is_an_error_and_only_doubt_spoils_the_connection():
+def test_every_code_is_an_error_and_only_ambiguous_ones_spoil_the_connection():
     for code in range(12_000):
         kind = type(errors.from_failure(code, "text", changes=True))
         assert kind in (errors.NotLeader, errors.NotReady, errors.Refused, errors.ConstraintFailed, errors.Indefinite)
@@ -137,14 +137,14 @@ def test_all_errors_have_one_base():
 
 @pytest.mark.parametrize("text", ["nonempty statement tail", "barrier error"])
 def test_query_overtaken_by_lost_leadership_is_not_ready(text: str):
-    """libdqlite reports these under SQLite's code for a caller's mistake. For a write they stay `Refused`."""
+    """libdqlite reports these with SQLite's code for a caller's mistake. For a write, they remain `Refused`."""
     assert type(errors.from_failure(1, text, changes=False)) is errors.NotReady
     assert type(errors.from_failure(1, text, changes=True)) is errors.Refused
     assert type(errors.from_failure(1, f"near {text!r}: syntax error", changes=False)) is errors.Refused
 
 
 @pytest.mark.parametrize("changes", [True, False])
-def test_rafts_code_for_not_leader_is_told_from_sqlites_for_no_memory(changes):
+def test_raft_not_leader_code_is_distinguished_from_sqlite_out_of_memory(changes):
     error = errors.from_failure(7, "no more rows available", changes=changes)
 
     assert (type(error), error.code) == (errors.NotLeader, errors.NOT_LEADER)
@@ -165,7 +165,7 @@ def test_a_failed_write_of_the_raft_log_names_the_disk_and_stays_indefinite():
 
 
 @pytest.mark.parametrize("changes", [False, True])
-def test_a_missing_temporary_folder_is_refused_and_not_retried(changes):
+def test_missing_temporary_directory_is_refused_and_not_retried(changes):
     error = errors.from_failure(6410, "disk I/O error", changes=changes)
 
     assert type(error) is errors.Refused and "TMPDIR" in str(error)

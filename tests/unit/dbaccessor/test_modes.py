@@ -1,4 +1,4 @@
-"""The mode that a controller.conf has, and the table of its rules."""
+"""The mode that a controller.conf implies, and the table of per-mode rules."""
 
 from __future__ import annotations
 

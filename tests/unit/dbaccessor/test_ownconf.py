@@ -1,4 +1,4 @@
-"""`ownconf` manages the generation, founds a cluster only with `found=True`, and drops no member by mistake."""
+"""`ownconf` manages the generation, bootstraps only with `found=True`, and never drops a member by mistake."""
 
 from __future__ import annotations
 

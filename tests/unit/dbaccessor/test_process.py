@@ -1,4 +1,4 @@
-"""What a process that holds a node sets for its other threads, and how it ends."""
+"""How a process that runs a node is tuned for its other threads, and how it exits."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ asyncio.run(main())
 """
 
 
-def test_an_error_ends_the_process_though_a_thread_never_returns():
+def test_error_exits_the_process_even_if_a_thread_never_returns():
     done = subprocess.run([sys.executable, "-c", STUCK], capture_output=True, text=True, timeout=60)
     assert done.returncode == 1
     assert "RuntimeError: the node has ended" in done.stderr

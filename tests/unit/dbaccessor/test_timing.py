@@ -33,7 +33,7 @@ def test_hold_outlasts_an_election_and_two_polling_rounds(latency_ms: int):
     assert table.hold_seconds >= 2 * (table.watch_seconds + table.ask_seconds)
 
 
-def test_a_last_survivor_goes_on_alone_within_five_seconds():
-    """Raft gives the leader up first. Writing the new configuration and starting the node take half a second."""
+def test_last_survivor_continues_alone_within_five_seconds():
+    """Raft first times out the leader. Writing the new configuration and starting the node take half a second."""
     table = timing.for_latency()
     assert table.election_seconds + table.hold_seconds < 4.5

@@ -34,7 +34,7 @@ def test_correct_history_has_no_violations():
         ({1: 1, 5: 1, 9: 1}, {"present but never sent": (9,)}),
     ],
 )
-def test_every_kind_of_broken_promise_is_named(rows: dict[int, int], wrong: dict[str, tuple[int, ...]]):
+def test_every_kind_of_violation_is_reported(rows: dict[int, int], wrong: dict[str, tuple[int, ...]]):
     assert history.judge(MADE, rows).wrong == wrong
 
 
@@ -62,7 +62,7 @@ def test_outage_without_a_later_acknowledgement_has_no_gap():
     assert history.gap_ms([], Outage(begun=1.2, ended=2.0)) is None
 
 
-def test_an_earlier_or_later_outage_is_not_counted_in():
+def test_earlier_or_later_outage_is_not_counted():
     made = [attempt(n, done=t) for n, t in enumerate([0.0, 5.0, 5.1, 5.3, 9.0])]
 
     assert history.gap_ms(made, Outage(begun=5.05, ended=6.0)) == 200.0

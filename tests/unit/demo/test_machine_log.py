@@ -1,4 +1,4 @@
-"""demo.machine_log: the lives of instances, duplicate instances, and take-overs."""
+"""demo.machine_log: instance lifetimes, duplicate instances and takeovers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""demo.report: ok means that every check held and every row was counted, and nothing less."""
+"""demo.report: ok means that every check passed and every row was counted."""
 
 from __future__ import annotations
 

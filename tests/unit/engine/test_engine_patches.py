@@ -1,4 +1,4 @@
-"""scripts/patches carries patches into a git repository and back."""
+"""scripts/patches converts patches to a git repository and back."""
 
 import subprocess
 
@@ -72,7 +72,7 @@ def test_export_deletes_the_patch_of_a_dropped_commit(folders, capsys):
         (lambda patches, _: (patches / "0006-pulled.patch").touch(), "has changed since"),
     ],
 )
-def test_export_refuses_a_slip_and_keeps_the_patches(folders, slip, message):
+def test_export_refuses_a_mistake_and_keeps_the_patches(folders, slip, message):
     slip(*folders)
     before = read(folders[0])
 

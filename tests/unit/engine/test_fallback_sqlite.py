@@ -1,4 +1,4 @@
-"""The engine gets the fallback SQLite only if the pinned one is unavailable, and only where that is permitted."""
+"""The engine uses the fallback SQLite only if the pinned one is unavailable, and only where that is permitted."""
 
 import shutil
 import sys
@@ -13,7 +13,7 @@ from message_facts import has_facts, with_facts
 
 @pytest.fixture
 def available(tmp_path, monkeypatch):
-    """The sources that can be downloaded, at first all but the pinned SQLite. A build only writes its SQLite's pin."""
+    """The downloadable sources, initially all but the pinned SQLite. A build only writes its SQLite's pin."""
 
     def obtain(source, _cache):
         if source not in downloadable:

@@ -1,4 +1,4 @@
-"""A step that lasts is named again and again."""
+"""A long-running build step is reported repeatedly."""
 
 import queue
 

@@ -63,7 +63,7 @@ def test_a_changed_renamed_or_added_file_is_refused(files):
 
 @pytest.fixture
 def source(tmp_path, monkeypatch):
-    """A source whose mirror is the file `libuv.tar` in `tmp_path`, and whose maker is `upstream.zip` there."""
+    """A source whose mirror is `libuv.tar` in `tmp_path`, and whose upstream is `upstream.zip` there."""
     monkeypatch.delenv(LIBUV.variable, raising=False)
     monkeypatch.setattr(download, "debian_mirrors", lambda: [f"copy:{tmp_path}/"])
     return dataclasses.replace(LIBUV, upstream_url=(tmp_path / "upstream.zip").as_uri())
@@ -79,7 +79,7 @@ def test_a_source_from_the_mirror_is_kept_when_the_mirror_drops_it(source, tmp_p
     assert download.obtain(source, tmp_path) == PINNED
 
 
-def test_a_wrong_file_on_the_mirror_is_passed_over_for_the_maker_s(source, tmp_path):
+def test_wrong_file_on_the_mirror_is_skipped_in_favour_of_upstream(source, tmp_path):
     (tmp_path / "libuv.tar").write_bytes(b"<html>")
     with pytest.raises(Unavailable, match="libuv .* set HA_CONTROLLER_LIBUV_SOURCE to a local copy"):
         download.obtain(source, tmp_path)

@@ -1,4 +1,4 @@
-"""`hactl backup` of running controllers, and `hactl restore` into one controller, whose cluster then grows."""
+"""`hactl backup` on running controllers, and `hactl restore` into one controller, whose cluster then grows."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def run_sql(cluster: Cluster, numbers: list[int], *statements: str, name: str = 
 
 @contextlib.contextmanager
 def two_counters(cluster: Cluster, numbers: list[int]) -> Iterator[list[int]]:
-    """A writer that raises two counters together, in rows far apart; yields the number of its transactions."""
+    """Run a writer that increments two counters together, in distant rows. Yield its transaction count."""
     run_sql(
         cluster,
         numbers,
@@ -189,7 +189,7 @@ def test_restored_cluster_has_the_backup_rows_and_grows(cluster, tmp_path: Path)
 
 
 def left_behind_with_a_backup(cluster: Cluster, tmp_path: Path) -> Path:
-    """Controller 0 dies after a backup, and 1 goes on alone in the next epoch. Return the backup."""
+    """Make a backup, then let controller 0 die and controller 1 continue alone in a new epoch. Return the backup."""
     cluster.form(2)
     insert(cluster, [0, 1], range(3))
     file = back_up(cluster, 0, tmp_path / "b.tar")
@@ -280,7 +280,7 @@ LATER = Patch(2, "0002-later.sql", ("ALTER TABLE act ADD COLUMN note TEXT NOT NU
 
 
 async def acts(cluster: Cluster, patches: list[Patch], values: list[int] | None = None) -> list[tuple]:
-    """Create the database "acts" as every start does, and delete and fill it first where there are values."""
+    """Create the "acts" database as at every startup. If there are values, recreate it and insert them first."""
     handles = {name: database(cluster, [0], name) for name in ("controller", "acts")}
     namespaces = OnHandles(handles.__getitem__)
     if values is not None:
@@ -329,7 +329,7 @@ def test_backup_of_misspelled_database_is_refused_and_creates_none(cluster, tmp_
         assert (slip.returncode, "no backup was made" in slip.stderr) == (1, True), slip.stderr
 
 
-def test_restore_founds_another_cluster_only_with_new_cluster(cluster, tmp_path: Path):
+def test_restore_bootstraps_another_cluster_only_with_new_cluster(cluster, tmp_path: Path):
     cluster.form(1)
     insert(cluster, [0], range(4))
     file = back_up(cluster, 0, tmp_path / "b.tar")
@@ -413,7 +413,7 @@ def test_a_backup_without_a_leader_is_refused_and_leaves_no_file(cluster, tmp_pa
     assert [p.name for p in tmp_path.iterdir() if p.name.startswith(".b.tar")] == []
 
 
-def test_a_backup_of_a_database_that_is_not_there_is_refused_by_name(cluster, tmp_path: Path):
+def test_backup_of_an_unknown_database_is_refused_by_name(cluster, tmp_path: Path):
     cluster.form(1)
     asked = ("--state-dir", cluster.state_dir(0), "backup", tmp_path / "b.tar", "--namespace", "controller")
 

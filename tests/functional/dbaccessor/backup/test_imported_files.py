@@ -1,4 +1,4 @@
-"""A real node on a database that version 0.4.0 has imported together with its `auto_vacuum`."""
+"""A real node on a database that version 0.4.0 imported with `auto_vacuum` enabled."""
 
 import contextlib
 import sqlite3

@@ -1,4 +1,4 @@
-"""The databases that are read from a node's log are those that the node has."""
+"""The databases read from a node's log match the node's own."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def rows(path: Path) -> list[tuple[object, ...]]:
 
 @library_version.vacuum
 def test_copied_log_has_every_database_as_of_the_mark(tmp_path: Path):
-    """One database grows, one shrinks, and one is new: two begin in the snapshot."""
+    """One database grows, one shrinks and one is new. The first two start out in the snapshot."""
     cluster = Processes(tmp_path, 1, guarded=False)  # A member refuses VACUUM, but older ones ran it for any client.
     cluster.directory(0).mkdir()
     begun = {name: seeded(tmp_path / name) for name in ("controller", "shrinks")}

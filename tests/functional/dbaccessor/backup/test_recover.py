@@ -30,7 +30,7 @@ def cluster(tmp_path: Path):
 
 
 def state(directory: Path) -> dict[str, str]:
-    """Every file below a directory, by its content."""
+    """Return the contents of every file under a directory."""
     return {
         str(p.relative_to(directory)): hashlib.sha256(p.read_bytes()).hexdigest()
         for p in sorted(directory.rglob("*"))
@@ -83,7 +83,7 @@ def test_recover_picks_the_newest_log_and_the_cluster_regrows(cluster):
 
 
 @pytest.mark.long
-def test_the_manuals_command_brings_the_newest_data_into_a_directory_that_is_behind(cluster):
+def test_documented_command_recovers_the_newest_data_into_a_stale_directory(cluster):
     cluster.form(3)
     insert(cluster, range(3), range(5))
     cluster.kill(0)
@@ -227,7 +227,7 @@ def test_rival_epochs_wait_until_recover_chooses_one(cluster):
 
 
 @pytest.mark.parametrize("tls", [pytest.param(False, marks=pytest.mark.long), True], ids=["plain", "tls"])
-def test_recover_on_stopped_member_does_not_end_a_live_cluster(tmp_path: Path, tls: bool):
+def test_recover_on_stopped_member_does_not_supersede_a_live_cluster(tmp_path: Path, tls: bool):
     with Cluster(tmp_path, tls=tls) as cluster:
         _a_stopped_member_of_a_living_cluster(cluster)
 

@@ -1,4 +1,4 @@
-"""A restore and an import name the databases that they remove from a stopped member's real files."""
+"""Restore and import list the databases that they remove from a stopped member's real files."""
 
 import sqlite3
 from contextlib import closing

@@ -1,4 +1,4 @@
-"""`dbaccessor backup`, `export` and `restore` with folders and pipes, and the commands of their page."""
+"""`dbaccessor backup`, `export` and `restore` with directories and pipes, and the commands in their how-to guide."""
 
 import contextlib
 import os
@@ -35,7 +35,7 @@ def directory(alone, empty):
 
 @pytest.fixture
 def shell(directory, tmp_path):
-    """Return a function that runs a script of the page, with this test's folders in place of the page's."""
+    """Return a function that runs a script from the guide, substituting this test's directories."""
 
     def shell(script, status=0):
         script = script.replace("/var/lib/shop", str(directory)).replace("/var/backups/shop", str(tmp_path))
@@ -100,7 +100,7 @@ def test_an_old_backup_that_cannot_be_deleted_does_not_make_the_timer_retry(dire
 
 
 @pytest.mark.parametrize("fault", ["damage", "SIGTERM"])
-def test_a_failed_backup_changes_neither_the_folder_nor_the_metric(directory, tmp_path, monkeypatch, fault):
+def test_failed_backup_changes_neither_the_directory_nor_the_metric(directory, tmp_path, monkeypatch, fault):
     def check(*_):
         if fault == "SIGTERM":
             os.kill(os.getpid(), signal.SIGTERM)
@@ -129,7 +129,7 @@ def test_a_backup_finds_its_member_where_it_listens_or_at_its_address(tmp_path, 
         assert run("backup", tmp_path / "0", tmp_path / "b.tar") == 0
 
 
-def test_stdout_has_only_the_backup_and_a_closed_pipe_is_no_backup(directory, tmp_path, capfdbinary):
+def test_stdout_has_only_the_backup_and_a_closed_pipe_fails_it(directory, tmp_path, capfdbinary):
     assert run("backup", directory, "-") == 0
     (tmp_path / "sent").write_bytes(sent := capfdbinary.readouterr().out)
     assert sent.endswith(archive.ending(checking.check(tmp_path / "sent")))
@@ -147,7 +147,7 @@ def test_stdout_has_only_the_backup_and_a_closed_pipe_is_no_backup(directory, tm
 
 
 @pytest.mark.long
-def test_the_commands_for_files_folders_and_pipes_run_as_typed(shell, tmp_path):
+def test_documented_commands_for_files_directories_and_pipes_work(shell, tmp_path):
     assert "shop.tar is intact" in shell(block("Make a backup"))
     assert f"{tmp_path}/backup-" in shell(block("Keep recent backups in a directory"))
     assert "stdin is intact" in shell(block("Use a pipe"))
@@ -161,7 +161,7 @@ def test_the_commands_for_files_folders_and_pipes_run_as_typed(shell, tmp_path):
     assert "no database maim" in shell("dbaccessor export shop.tar out --database maim", 1)
 
 
-def test_a_wrong_delete_is_undone_as_typed_and_later_writes_stay(shell, alone, directory, tmp_path):
+def test_documented_steps_undo_an_accidental_delete_and_keep_later_writes(shell, alone, directory, tmp_path):
     with contextlib.closing(alone.connect(autocommit=True)) as db:
         db.execute("CREATE TABLE orders (id INTEGER PRIMARY KEY, customer, total)")
         db.execute("INSERT INTO orders VALUES (1, 'ada', 0.1), (2, 'ada', NULL), (3, 'bob', 3)")

@@ -1,4 +1,4 @@
-"""The command `dbaccessor` on real members."""
+"""The `dbaccessor` command on real members."""
 
 import contextlib
 import io
@@ -81,7 +81,7 @@ def test_sql_has_help_and_quit_and_quit_commits_nothing(run, directory):
     assert "t" not in run("sql", directory, ".tables").split()
 
 
-def test_sql_on_a_terminal_goes_on_after_an_error_and_ends_at_ctrl_c(directory, monkeypatch, capsys):
+def test_interactive_sql_continues_after_an_error_and_exits_on_ctrl_c(directory, monkeypatch, capsys):
     typed = ["SELECT missing; SELECT", "7 AS a;"]
 
     def keyboard(prompt):
@@ -143,7 +143,7 @@ def test_wrong_files_and_names_change_nothing(run, directory, tmp_path):
 
 
 @pytest.mark.long
-def test_recover_goes_on_with_the_newest_data_and_refuses_beside_a_leader(run, tmp_path):
+def test_recover_uses_the_newest_data_and_refuses_while_there_is_a_leader(run, tmp_path):
     with Members(tmp_path, block=82) as members:
         members.form()
         members.connect().executescript("CREATE TABLE t (a); INSERT INTO t VALUES ('old')")

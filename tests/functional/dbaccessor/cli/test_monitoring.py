@@ -1,4 +1,4 @@
-"""The metrics and the probes of `dbaccessor serve`, with the distribution's Prometheus."""
+"""The metrics and probes of `dbaccessor serve`, with the distribution's Prometheus."""
 
 import subprocess
 import sys
@@ -24,5 +24,5 @@ def test_the_charms_alerts_and_dashboard_work_and_liveness_needs_no_quorum(tmp_p
     assert play("alerts", tmp_path) == 0
 
 
-def test_a_full_disk_fails_ready_and_writes_by_its_name_but_not_liveness(tmp_path):
+def test_full_disk_is_reported_by_ready_and_writes_but_does_not_fail_liveness(tmp_path):
     assert play("full_disk", tmp_path) == 0

@@ -1,4 +1,4 @@
-"""Members with host names, and members that move. Each story has its own network and /etc/hosts."""
+"""Members with host names, and members that move. Each scenario has its own network and /etc/hosts."""
 
 import asyncio
 import contextlib
@@ -20,7 +20,7 @@ SOCKETS = shutil.ignore_patterns("*.socket")
 
 
 def stop(members, n):
-    """End the member as a service manager does."""
+    """Stop the member as a service manager would."""
     members.processes[n].stdin.close()
     members.processes[n].wait(60)
     member_processes.send(members.root / str(n), signal.SIGTERM)
@@ -119,7 +119,7 @@ def swapped_names_story(hosts, folder):
 
 
 @pytest.mark.long
-def test_a_name_that_leads_to_another_member_is_reported_and_its_other_address_is_tried(tmp_path):
+def test_name_that_resolves_to_another_member_is_reported_and_its_other_address_is_tried(tmp_path):
     private_dns.run(swapped_names_story, tmp_path)
 
 
@@ -229,12 +229,12 @@ def renamed_story(hosts, folder):
 
 
 @pytest.mark.long
-def test_members_without_ids_all_move_at_once(tmp_path):
+def test_members_without_ids_all_move_at_the_same_time(tmp_path):
     private_dns.run(renamed_story, tmp_path)
 
 
 def clone(members, original, copy):
-    """Copy a state directory as the image of a whole disk does: the member cannot tell that it is a copy."""
+    """Copy a state directory as a disk image would, so that the member cannot tell that it is a copy."""
     shutil.copytree(members.root / str(original), members.root / str(copy), ignore=SOCKETS)
     store = Store(members.root / str(copy))
     store.save_identity(msgspec.structs.replace(store.identity(), fingerprint=store.fingerprint()))
@@ -276,7 +276,7 @@ def second_process_story(_, folder):
 
 
 @pytest.mark.long
-def test_two_processes_of_one_member_never_run_side_by_side(tmp_path):
+def test_two_processes_of_one_member_never_run_concurrently(tmp_path):
     private_dns.run(second_process_story, tmp_path)
 
 

@@ -1,4 +1,4 @@
-"""A program's last writes are stored, as they would be in a file. Its log handlers may use the database."""
+"""A program's final writes are stored, as they would be with a plain file. Its log handlers may use the database."""
 
 import contextlib
 import os
@@ -250,7 +250,7 @@ store = Store()
 
 
 def stored_by(program, folder):
-    """Run a program that starts its own member. Return its error output, and the rows that it has stored."""
+    """Run a program that starts its own member. Return its stderr, and the rows that it stored."""
     address = f"127.80.{os.getpid() % 250}.31"
     line = [*member_processes.SHELL, sys.executable, "-c", program, address]
     environment = {**os.environ, "PYTHONPATH": LIBRARY}
@@ -293,7 +293,7 @@ def test_nothing_that_a_running_thread_uses_is_finalized(tmp_path, head):
     assert has_facts(errors, "Store", "generator", "join")
 
 
-def test_garbage_stores_its_whole_transaction_beside_a_thread(tmp_path):
+def test_garbage_object_commits_its_whole_transaction_while_a_thread_runs(tmp_path):
     errors, rows = stored_by(CYCLE, tmp_path)
 
     assert not errors and sorted(rows) == ["first", "last"]

@@ -1,4 +1,4 @@
-"""Programs ask their own member for the leader and the databases, and do without it when it fails."""
+"""Programs ask their own member about the leader and the databases, and manage without it when it fails."""
 
 import asyncio
 import json
@@ -56,7 +56,7 @@ def start_workers(count, arguments):
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="reads are not local")
 @pytest.mark.parametrize("kind", ["client", "member"])
 def test_new_process_opens_two_connections_to_the_leader(members, kind):
-    """One writes, and one confirms local reads. On a busy machine, a late member makes a process search."""
+    """One is for writes, and one confirms local reads. On a busy machine, a slow member causes a leader search."""
     leader = members.leader()
     near = (leader + 1) % 3
     arguments = members.arguments(near) if kind == "member" else {"directory": members.arguments(near)["directory"]}

@@ -18,7 +18,7 @@ from dbaccessor.state.store import Store
 
 
 class Cluster(Members):
-    """Five addresses. The first `founders` are the list that these members, and the client, are always started with."""
+    """Five addresses. The first `founders` of them are the member list for those members and for the client."""
 
     def __init__(self, root, capsys, founders=3):
         super().__init__(root, count=5, block=91)
@@ -41,7 +41,7 @@ class Cluster(Members):
         self.processes[n] = served_members.serve(*words, "--secret", secret, is_preloaded=True)
 
     def run(self, command, n, *words, status=0):
-        """Run a command on member `n`. A number among the words stands for that member's address."""
+        """Run a command on member `n`. An integer argument is replaced with that member's address."""
         words = [self.addresses[word] if isinstance(word, int) else str(word) for word in words]
         found = entry_point.main([command, str(self.root / str(n)), *words])
         said = self._capsys.readouterr()
@@ -49,7 +49,7 @@ class Cluster(Members):
         return said.out + said.err
 
     def settle(self, n, *numbers):
-        """Wait until member `n` lists exactly these members, and sees them all in good health."""
+        """Wait until member `n` lists exactly these members, and reports them all as healthy."""
         wanted = {self.addresses[i] for i in numbers}
 
         def settled(status):
@@ -64,7 +64,7 @@ class Cluster(Members):
 
     @contextlib.contextmanager
     def writing(self):
-        """Write rows during the block. None that was acknowledged may be lost, and none may wait for 30 s."""
+        """Write rows during the block. No acknowledged row may be lost, and no write may take 30 s."""
         acknowledged, done = set(), threading.Event()
 
         def write():
@@ -142,7 +142,7 @@ def test_new_machine_on_a_new_address_needs_no_restart_of_the_survivors(tmp_path
 
 
 @pytest.mark.long
-def test_member_with_another_secret_is_told_so(one):
+def test_member_with_a_different_secret_reports_the_mismatch(one):
     authority.found(one.root / "other")
 
     one.start(1, members=one.addresses[:2], secret=str(one.root / "other"))
@@ -234,7 +234,7 @@ def test_member_that_was_down_finds_a_cluster_of_members_that_it_has_never_known
 
 
 @pytest.mark.long
-def test_commands_at_once_leave_one_member_with_all_data(three):
+def test_concurrent_commands_leave_one_member_with_all_data(three):
     def remove(n):
         with contextlib.suppress(errors.Refused, errors.NotReady):
             return command_socket.ask(three.root / str(n), command_socket.Request("remove-member", three.addresses[n]))
@@ -308,7 +308,7 @@ def test_new_member_learns_the_members_that_its_list_lacks(three):
 
 
 @pytest.mark.long
-def test_member_that_brings_another_id_along_survives_restarts_and_is_removed(one):
+def test_member_that_joins_with_a_different_id_survives_restarts_and_is_removed(one):
     def ids(status):
         nodes = {member["controller-id"] for member in (status["cluster"] or {"members": []})["members"]}
         return nodes == set(status["conf"]["db-bind-addresses"]) and nodes - {one.addresses[0]}
@@ -327,7 +327,7 @@ def test_member_that_brings_another_id_along_survives_restarts_and_is_removed(on
 
 @pytest.mark.long
 @pytest.mark.parametrize("leads", [False, True], ids=["a follower", "the leader"])
-def test_member_of_version_0_3_0_stops_every_change_but_its_own_removal(tmp_path, capsys, released, leads):
+def test_member_of_version_0_3_0_blocks_every_change_but_its_own_removal(tmp_path, capsys, released, leads):
     with Cluster(tmp_path, capsys) as cluster:
         old = 0 if leads else 2  # The founder leads.
         cluster.start(old, members=cluster.first, library=released)
@@ -346,7 +346,7 @@ def test_member_of_version_0_3_0_stops_every_change_but_its_own_removal(tmp_path
 
 
 def grow_into_three(one):
-    """Leave member 0 killed, and a row that only the other two have."""
+    """Grow the cluster to three members, then kill member 0 and write a row that only the other two have."""
     for n in (1, 2):
         one.run("add-member", 0, n)
     one.boot(1, 2)
@@ -357,7 +357,7 @@ def grow_into_three(one):
 
 
 @pytest.mark.long
-def test_member_that_lists_only_itself_does_not_go_on_alone_without_its_conf(one):
+def test_member_that_lists_only_itself_does_not_continue_alone_without_its_conf(one):
     grow_into_three(one)
     one.kill(1, 2)
     (one.root / "0" / "controller.conf").unlink()

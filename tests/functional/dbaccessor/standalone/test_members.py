@@ -1,4 +1,4 @@
-"""Three members from `dbaccessor.connect`, under TLS: how they found their cluster, and what faults do to a caller."""
+"""Three `dbaccessor.connect` members with TLS: how they bootstrap their cluster, and how faults affect a caller."""
 
 import asyncio
 import base64
@@ -30,7 +30,7 @@ def keys(members):
     return {key for (key,) in members.connect().execute("SELECT key FROM t")}
 
 
-def test_founding_needs_all_members_and_a_lost_disk_founds_nothing(members):
+def test_bootstrap_needs_all_members_and_a_lost_disk_bootstraps_nothing(members):
     members.start(0, 1, start_seconds=1)
     members.wait_until_it_says(
         0, f"will only bootstrap the cluster once all the others respond: {members.addresses[2]} port"
@@ -138,7 +138,7 @@ def test_a_commit_that_a_frozen_leader_does_not_answer_is_replayed_once(members)
     assert db.execute("SELECT count(*) FROM t").scalar() == 1
 
 
-def test_a_leader_without_its_voters_answers_no_read(members, monkeypatch):
+def test_leader_without_its_voters_serves_no_reads(members, monkeypatch):
     members.form()
     db = members.connect(autocommit=True)
     db.executescript("CREATE TABLE t (key); INSERT INTO t VALUES ('old')")

@@ -1,4 +1,4 @@
-"""An operator's mistakes with the directories of real members: no cluster is replaced, or mixed with another."""
+"""Operator mistakes with real members' directories never replace a cluster or mix it with another."""
 
 import json
 import os
@@ -56,7 +56,7 @@ def waits_for(text):
 
 
 def command(capsys, *words):
-    """Return the error of `dbaccessor`, "" if it succeeds."""
+    """Run `dbaccessor`, and return its error, or "" if it succeeds."""
     status = entry_point.main(list(map(str, words)))
     return capsys.readouterr().err if status else ""
 
@@ -199,7 +199,7 @@ def test_a_restore_elsewhere_harms_the_original_only_by_force(members, capsys):
 
 
 def back_up_and_stop(members, capsys):
-    """Let member 0 run alone, and return its backup, which lacks the later of two rows."""
+    """Let member 0 run alone, and return its backup, which lacks the second of two rows."""
     backup = members.root / "backup.tar"
     run_alone(members, 0)
     write(members, 0, "saved")
@@ -254,7 +254,9 @@ def test_serving_members_say_that_a_member_with_a_withdrawn_restore_runs(members
 
 @pytest.mark.long
 @pytest.mark.parametrize("choice", ["keep", "replace"])
-def test_both_remedies_for_a_withdrawn_restore_work_beside_an_earlier_release(members, released, capsys, choice):
+def test_both_remedies_for_a_withdrawn_restore_work_with_members_of_an_earlier_release(
+    members, released, capsys, choice
+):
     backup = members.root / "backup.tar"
     members.form(library=released)
     wait_until_healthy(members)

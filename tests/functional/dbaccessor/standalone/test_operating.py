@@ -1,4 +1,4 @@
-"""The commands of docs/how-to/operate-members.md, as typed, on three members under TLS."""
+"""Runs the commands in docs/how-to/operate-members.md verbatim, on three members with TLS."""
 
 import os
 import re
@@ -21,14 +21,14 @@ COMMANDS = re.findall(r"`(python -m [^`]+|dbaccessor [\w-]+ DIRECTORY[^`]*)`", P
 
 
 class Operator:
-    """Types the page's commands on the first member's machine. MEMBER and ADDRESS stand for the third member."""
+    """Runs the guide's commands on the first member's machine. MEMBER and ADDRESS refer to the third member."""
 
     def __init__(self, members):
         self.members = members
         self.untyped = set(COMMANDS)
 
     def type(self, verb, options="", status=0):
-        """Type the command that has this verb, and return its stderr."""
+        """Run the command that has this subcommand, and return its stderr."""
         (line,) = (command for command in COMMANDS if verb in command.split())
         self.untyped.discard(line)
         line = re.sub(r"\[.*\]", "", line)

@@ -72,7 +72,7 @@ def says(program):
 
 
 def finish(program):
-    """Return the output of a program that must end well, and print no warning."""
+    """Return the output of a program that must exit successfully and print no warning."""
     said, logged = program.communicate(timeout=90)
     assert (program.returncode, library_version.without_warning(logged)) == (0, ""), said
     return said.strip()
@@ -154,7 +154,7 @@ def test_close_all_stops_the_member_unless_another_program_uses_it(start, direct
 
 
 @pytest.mark.long
-def test_the_member_ends_after_kill_of_its_client_whose_forked_child_lives_on(start, directory):
+def test_member_exits_after_its_client_is_killed_although_a_forked_child_survives(start, directory):
     program = start("connect(); os.fork() and print('ready'); sys.stdin.read()")
     assert says(program) == "ready"
 
@@ -164,7 +164,7 @@ def test_the_member_ends_after_kill_of_its_client_whose_forked_child_lives_on(st
     os.killpg(program.pid, 0)
 
 
-def test_a_forked_child_is_no_client_until_it_connects(start, directory):
+def test_forked_child_is_not_a_client_until_it_connects(start, directory):
     code = """
 connect()
 if os.fork():
@@ -200,7 +200,7 @@ def test_a_crashed_member_starts_again_and_the_program_learns_why(directory, cap
     assert db.execute("SELECT * FROM t").scalar() == 7
 
 
-def test_a_crash_during_another_programs_connect_is_no_failure_to_start(directory):
+def test_crash_during_another_programs_connect_is_not_a_startup_failure(directory):
     dbaccessor.connect(directory, ADDRESS)
     os.kill(member := member_processes.only(directory), signal.SIGSTOP)
     until(lambda: "State:\tT" in Path(f"/proc/{member}/status").read_text())
@@ -239,7 +239,7 @@ def test_new_arguments_apply_when_the_last_program_with_the_old_ones_has_gone(st
 
 
 @pytest.mark.long
-def test_a_member_that_waits_for_a_worker_is_in_no_way(start, directory, tmp_path, capsys):
+def test_lingering_member_does_not_get_in_the_way(start, directory, tmp_path, capsys):
     def leave_one(where):
         finish(start("connect().execute('CREATE TABLE IF NOT EXISTS t (a)')", where=where))
         assert member_processes.below(where)
@@ -257,7 +257,7 @@ def test_a_member_that_waits_for_a_worker_is_in_no_way(start, directory, tmp_pat
     assert not directory.exists()
 
 
-def test_errors_of_the_start_reach_the_caller(directory, monkeypatch, tmp_path):
+def test_startup_errors_reach_the_caller(directory, monkeypatch, tmp_path):
     (tmp_path / "file").touch()
     with pytest.raises(dbapi.ProgrammingError, match=r"cannot start: .*Not a directory"):
         dbaccessor.connect(tmp_path / "file" / "data", ADDRESS)
@@ -309,7 +309,7 @@ print(*(row[0] for row in holder.execute("SELECT a FROM t")))
 
 
 def test_under_gevent_a_program_that_has_nothing_else_to_do_waits_for_a_slow_thread(start):
-    """gevent raises LoopExit when no greenlet can go on, although a thread would wake one."""
+    """gevent raises LoopExit when no greenlet can run, even if a thread would wake one."""
     code = """
 import asyncio, gevent.monkey
 from dbaccessor.client.sync import loop_thread
@@ -404,7 +404,7 @@ os._exit(0)
 @as_root
 @pytest.mark.long
 @pytest.mark.parametrize("user", ["main program", "worker"])
-def test_leadership_is_handed_over_before_a_container_ends(start, members, capfd, user):
+def test_leadership_is_handed_over_before_a_container_exits(start, members, capfd, user):
     container = ("unshare", "--pid", "--fork", "--mount-proc", "--kill-child")
     supervise = "if os.fork():\n    os.wait()\n    os._exit(0)\n" * (user == "worker")
     members.start(1, 2)

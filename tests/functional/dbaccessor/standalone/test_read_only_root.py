@@ -1,4 +1,4 @@
-"""Members, programs and commands write only to the state directory if nothing else takes writes."""
+"""Members, programs and commands work when the state directory is the only writable location."""
 
 import os
 import subprocess

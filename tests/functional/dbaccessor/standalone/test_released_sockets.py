@@ -1,4 +1,4 @@
-"""Programs and commands of a release on the sockets of today's member, and the other way round."""
+"""A release's programs and commands work with the current member's sockets, and vice versa."""
 
 import json
 import os

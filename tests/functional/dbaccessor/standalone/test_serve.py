@@ -58,7 +58,7 @@ def has_warned_of(folder, cause):
     return any("has been waiting for" in line and cause in line for line in (folder / "said").read_text().splitlines())
 
 
-def test_a_member_from_variables_tells_systemd_serves_clients_and_stops_quietly(serve, tmp_path):
+def test_member_configured_by_variables_notifies_systemd_serves_clients_and_stops_quietly(serve, tmp_path):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(60)
@@ -139,7 +139,7 @@ def test_serve_replaces_the_member_of_a_program_and_outlives_that_program(serve,
         (["DIR", "--address", NETWORK + "1"], {"HA_CONTROLLER_LIBDQLITE": "/none"}, 1, "/none cannot be loaded"),
     ],
 )
-def test_serve_says_why_it_cannot_start(serve, tmp_path, words, variables, status, reason):
+def test_serve_reports_why_it_cannot_start(serve, tmp_path, words, variables, status, reason):
     member = serve(*(tmp_path / "a" if word == "DIR" else word for word in words), **variables)
 
     assert member.wait(60) == status
@@ -193,7 +193,7 @@ def test_serve_warns_of_a_second_cluster_in_its_list(serve, tmp_path):
 
 
 @pytest.mark.long
-def test_serve_founds_no_second_cluster_after_it_has_lost_its_disk_and_its_list(serve, tmp_path):
+def test_serve_does_not_bootstrap_a_second_cluster_after_losing_its_disk_and_its_list(serve, tmp_path):
     listed = "--members", f"a={NETWORK}1,b={NETWORK}2,c={NETWORK}3"
     first, *_ = [serve(tmp_path / n, "--address", NETWORK + n, *listed) for n in "123"]
     until(lambda: all(is_healthy(tmp_path / n) for n in "123"))

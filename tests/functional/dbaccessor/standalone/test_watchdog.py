@@ -1,4 +1,4 @@
-"""A member that burns CPU time without a turn of a loop ends and says why. A busy or stopped member goes on."""
+"""A member that burns CPU time while a loop is stuck exits with the reason. A busy or stopped member keeps running."""
 
 import contextlib
 import os
@@ -32,7 +32,7 @@ def run(directory, sql, seconds=30):
     [(), pytest.param(AS_FIRST_PROCESS, marks=[pytest.mark.long, pytest.mark.needs("localjuju")])],
     ids=["plain", "pid 1"],
 )
-def test_a_call_that_keeps_the_gil_ends_the_member(tmp_path, capfd, prefix):
+def test_call_that_holds_the_gil_makes_the_member_exit(tmp_path, capfd, prefix):
     with member(tmp_path, prefix) as process:
         run(tmp_path, "SELECT 1")
         with pytest.raises(dbapi.Error):
@@ -45,7 +45,7 @@ def test_a_call_that_keeps_the_gil_ends_the_member(tmp_path, capfd, prefix):
     assert "while its event loop is blocked" in said
 
 
-def test_a_stuck_loop_of_libdqlite_ends_the_member(tmp_path, capfd):
+def test_stuck_libdqlite_loop_makes_the_member_exit(tmp_path, capfd):
     if native.load().version_info < (1, 18, 4):
         pytest.skip("this libdqlite runs statements in its loop, so that loop is not watched")
     with member(tmp_path) as process:
@@ -60,7 +60,7 @@ def test_a_stuck_loop_of_libdqlite_ends_the_member(tmp_path, capfd):
 
 
 @pytest.mark.long
-def test_a_slow_statement_and_a_long_replay_end_no_member(tmp_path):
+def test_member_survives_a_slow_statement_and_a_long_replay(tmp_path):
     with member(tmp_path) as process:
         run(tmp_path, "SELECT burn(2), burn_in_node_loop(2, TRUE)")
         run(tmp_path, "CREATE TABLE t (x)")

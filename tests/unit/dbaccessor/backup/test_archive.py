@@ -138,7 +138,7 @@ def test_a_gzipped_archive_is_read_and_a_torn_one_refused(tmp_path: Path):
         archive.unpack(tmp_path / "torn.tgz", None)
 
 
-def test_check_writes_nothing_beside_the_archive(tmp_path: Path):
+def test_check_writes_nothing_next_to_the_archive(tmp_path: Path):
     (tmp_path / "a.tar").write_bytes(whole({"t": b""}))
     os.utime(tmp_path, ns=(1, 1))
 

@@ -1,4 +1,4 @@
-"""A backup passes the check exactly if it can be restored."""
+"""A backup passes the check if and only if it can be restored."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_changed_value_fails_the_check_and_the_restore(tmp_path: Path):
         ("controller", "CREATE TABLE controller_node (a)", "no such column"),
     ],
 )
-def test_sound_pages_that_cannot_be_restored_fail_the_check(tmp_path: Path, name: str, script: str, reason: str):
+def test_intact_pages_that_cannot_be_restored_fail_the_check(tmp_path: Path, name: str, script: str, reason: str):
     with closing(sqlite3.connect(tmp_path / name)) as database:
         database.executescript(script)
     backup = pack(tmp_path / "a.tar", {name: tmp_path / name})
@@ -99,7 +99,7 @@ def test_check_database_leaves_the_file_unchanged(tmp_path: Path):
 
 
 @pytest.mark.parametrize("name", ["main", "controller"])
-def test_in_the_wheel_a_schema_in_newer_sql_than_python_s_passes_the_check_and_loses_nothing(
+def test_schema_too_new_for_pythons_sqlite_passes_the_check_intact_with_the_engine(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ):
     with closing(sqlite3.connect(tmp_path / name)) as database:

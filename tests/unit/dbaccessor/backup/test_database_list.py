@@ -1,4 +1,4 @@
-"""`database_list.complete`: the rows that an unpacked archive's list of databases gets before a restore."""
+"""`database_list.complete`: the rows that are added to an unpacked archive's database list before a restore."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Streams in place of a backup's file."""
+"""Streams in place of a backup file."""
 
 import contextlib
 import os
@@ -30,7 +30,7 @@ def fifo(tmp_path):
     return tmp_path / "fifo"
 
 
-def test_a_link_to_stdout_is_written_through_also_if_stdout_is_a_file(tmp_path, capfdbinary):
+def test_link_to_stdout_is_written_through_even_if_stdout_is_a_file(tmp_path, capfdbinary):
     (tmp_path / "link").symlink_to("/dev/stdout")
 
     assert pipes.is_stream(tmp_path / "link")
@@ -49,7 +49,7 @@ def test_a_backup_passes_through_a_fifo(fifo):
 
 
 @pytest.mark.parametrize("length", [0, 100, 600, 1024, 1540])
-def test_a_cut_stream_is_refused_by_its_own_name(fifo, length):
+def test_truncated_stream_is_refused_with_the_stream_name(fifo, length):
     with ThreadPoolExecutor() as thread:
         thread.submit(send, fifo, BACKUP[:length])
         with pytest.raises(archive.BadArchive, match=f"^{fifo} (.*(missing|truncated)|is empty)"), pipes.reading(fifo):

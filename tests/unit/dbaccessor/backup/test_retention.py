@@ -13,7 +13,7 @@ OURS = archive.Manifest(
 
 
 def write(folder, day, manifest=OURS):
-    """Write a backup under the name that our cluster would give it on this day."""
+    """Write a backup with the name that our cluster would give it on this day."""
     path = folder / retention.file_name(datetime.datetime(2030, 1, day, tzinfo=datetime.UTC), OURS)
     path.write_bytes(archive.ending(manifest))
     return path

@@ -1,4 +1,4 @@
-"""Import and export: missing functions, text with NUL, and tables that have our names."""
+"""Import and export: missing functions, text that contains NUL, and tables with our reserved names."""
 
 import contextlib
 import sqlite3
@@ -125,7 +125,7 @@ def test_import_and_restore_keep_rowids_and_drop_free_pages(tmp_path, columns):
     ],
     ids=["dense", "at the size limit", "free pages", "gaps in all pages"],
 )
-def test_restore_rewrites_a_large_database_only_if_that_gains_room(
+def test_restore_rewrites_a_large_database_only_if_that_saves_space(
     tmp_path, monkeypatch, deleted, is_full, is_rewritten
 ):
     script = f"""CREATE TABLE t AS SELECT zeroblob(390) FROM json_each('{[0] * 2000}'); DELETE FROM t WHERE {deleted}"""

@@ -1,4 +1,4 @@
-"""Which member gets a backup that is restored into a new directory."""
+"""Which member receives a backup that is restored into a new directory."""
 
 import pytest
 
@@ -12,7 +12,7 @@ PODS = {"a": "a.shop", "b": "b.shop"}
     ("members", "local", "chosen"),
     [(PODS, ["b"], "b"), (PODS, ["b", "a"], "a"), ({"a": "a.shop"}, [], "a"), ({"a": "a", "b": "b"}, [], "a")],
 )
-def test_the_member_of_this_machine_is_chosen_or_else_the_maker(members, local, chosen):
+def test_local_member_is_chosen_or_else_the_one_that_made_the_backup(members, local, chosen):
     assert target_member.choose("a", members, local) == chosen
 
 

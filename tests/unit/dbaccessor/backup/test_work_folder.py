@@ -1,4 +1,4 @@
-"""Which folders a backup deletes before it begins."""
+"""Which work directories a backup deletes before it starts."""
 
 import shutil
 

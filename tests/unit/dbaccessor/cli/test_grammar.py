@@ -1,4 +1,4 @@
-"""Where `dbaccessor` finds its state directory, and which of hactl's spellings it takes."""
+"""How `dbaccessor` finds its state directory, and which hactl options it accepts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dbaccessor.cli import dispatch, entry_point, grammar
 
 @pytest.fixture
 def parse(monkeypatch, tmp_path):
-    """Return the options of a command line, in a folder that has the directory `dir` and the file `old.tar`."""
+    """Parse a command line, in a working directory that contains the directory `dir` and the file `old.tar`."""
     (tmp_path / "dir").mkdir()
     (tmp_path / "old.tar").touch()
     monkeypatch.chdir(tmp_path)
@@ -47,7 +47,7 @@ def parse(monkeypatch, tmp_path):
     ],
     ids=lambda value: str(value)[:40],
 )
-def test_directory_comes_from_the_words_an_option_or_the_variable(parse, line, expected):
+def test_directory_comes_from_an_argument_an_option_or_the_variable(parse, line, expected):
     assert expected.items() <= parse(line, "env").items()
 
 

@@ -29,7 +29,7 @@ def control_c():
         ([interrupts.defer, lambda: interrupts.describe(lambda: "it is stored"), control_c], "it is stored"),
     ],
 )
-def test_interrupted_says_what_was_changed(steps, said):
+def test_interrupted_reports_what_was_changed(steps, said):
     with pytest.raises(interrupts.Interrupted, match=said), interrupts.reported():
         for step in steps:
             step()
@@ -42,7 +42,7 @@ def test_defer_does_nothing_outside_of_a_command():
 
 
 @pytest.mark.parametrize(("presses", "code", "said"), [(1, 0, "user ann: removed"), (2, 1, "outcome unknown")])
-def test_hactl_waits_for_the_answer_to_a_change(monkeypatch, presses, code, said):
+def test_hactl_waits_for_the_response_to_a_change(monkeypatch, presses, code, said):
     def request(*_):
         for _ in range(presses):
             control_c()

@@ -1,4 +1,4 @@
-"""The commands for members say what to use where they do not work."""
+"""The membership commands suggest an alternative where they are not supported."""
 
 from __future__ import annotations
 
@@ -23,9 +23,7 @@ from samples.situations import NAMED
         (["rebuild"], "rebuild-cluster", "DbAccessor.rebuild"),
     ],
 )
-def test_command_names_what_decides_about_these_members(
-    tmp_path, monkeypatch, capsys, words, under_the_charm, in_a_program
-):
+def test_command_names_what_manages_these_members(tmp_path, monkeypatch, capsys, words, under_the_charm, in_a_program):
     def run(name, status):
         monkeypatch.setenv("DBACCESSOR_DIRECTORY", str(tmp_path / name))
         assert entry_point.main(words) == status
@@ -45,7 +43,7 @@ def test_command_names_what_decides_about_these_members(
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 @pytest.mark.parametrize("directory", ["new/data", "empty", "volume"])
 @pytest.mark.parametrize("words", [["restore", "b.tar"], ["import", "a.sqlite"]])
-def test_root_makes_no_file_where_another_user_runs_the_service(tmp_path, capsys, directory, words):
+def test_root_creates_no_file_if_another_user_runs_the_service(tmp_path, capsys, directory, words):
     awkward_content.write(tmp_path / "a.sqlite", "CREATE TABLE t (a)")
     (tmp_path / "empty").mkdir()
     ownconf.write(tmp_path / "volume", "127.0.0.1", {"127.0.0.1": "127.0.0.1"}, cluster="c")

@@ -1,4 +1,4 @@
-"""The options for the metrics of `dbaccessor serve`, and when it expects a backup."""
+"""The metrics options of `dbaccessor serve`, and when it expects a backup."""
 
 import datetime
 import os

@@ -1,4 +1,4 @@
-"""A list of members that is lost on its way to `dbaccessor serve` starts no cluster of one."""
+"""A member list that is lost before it reaches `dbaccessor serve` does not start a single-member cluster."""
 
 import pytest
 

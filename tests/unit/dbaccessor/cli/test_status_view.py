@@ -158,7 +158,7 @@ def test_advice_without_a_problem_says_what_is_wrong():
     assert "  controller 1: its disk is full" in text(cluster=full).splitlines()
 
 
-def test_the_first_line_says_so_if_only_this_controller_does_not_serve():
+def test_first_line_reports_when_only_this_controller_is_not_serving():
     first, second = text(state="starting", reason="registering this member in the database").splitlines()[:2]
 
     assert has_facts(first, "healthy, HA", "1 of 3 voters", "controller 0", "starting")
@@ -333,7 +333,7 @@ def test_free_pages_are_shown_with_their_database():
     assert "290 MiB in queue" in text(**{"free-pages": [queue]})
 
 
-def test_member_that_its_disk_has_stopped_is_not_called_a_newcomer():
+def test_member_stopped_by_its_disk_is_not_shown_as_joining():
     disk = {"for": "disk", "since": "2026-11-22T10:00:00Z", "reason": "/var is full", "remedy": "free space"}
 
     shown = text(state="waiting", waits=[disk], cluster=cluster(health="degraded", leader=None))
@@ -348,7 +348,7 @@ def test_an_unused_restore_has_dropped_no_member():
     assert "dropped" not in text(waits=[wait], cluster=cluster(dropped=["1", "2"]))
 
 
-def test_the_status_of_a_member_names_no_controller():
+def test_member_status_does_not_use_the_word_controller():
     members = [member("0"), member("1", answers=False)]
     told = cluster(health="degraded", problem="controller-1-17 is behind")
     status = typed({"state": "serving", "cluster": told | {"members": members}})

@@ -1,4 +1,4 @@
-"""A list of members means the same however it was typed, or gets an error that names the cause."""
+"""A member list means the same however it is written, or is rejected with an error that names the cause."""
 
 import pytest
 
@@ -59,10 +59,10 @@ def test_parse_names_the_cause(text, cause):
     ("word", "member"),
     [("a", "a"), ('"a"\r', "a"), ("DB1.", "a"), ("db1:17666", "a"), ("a=db1", "a"), ("db2", "db2"), ("b=db1", None)],
 )
-def test_find_takes_an_id_before_an_address(word, member):
+def test_find_prefers_an_id_to_an_address(word, member):
     assert member_names.find(word, {"a": "db1", "b": "db2", "db2": "db3"}, 17666) == member
 
 
 @pytest.mark.parametrize("text", ["a\r=db1\r,db2", "a=\n  db1,db2"])
-def test_a_line_end_beside_the_equals_sign_adds_no_member(text):
+def test_line_break_next_to_the_equals_sign_adds_no_member(text):
     assert member_names.parse(text, 17666) == {"a": "db1", "db2": "db2"}

@@ -1,4 +1,4 @@
-"""No spelling of a path puts the data elsewhere."""
+"""A mistyped path never puts the data in the wrong directory."""
 
 import pytest
 
@@ -35,7 +35,7 @@ def test_directory_is_cleaned(tmp_path, form):
 
 
 @pytest.mark.parametrize(("form", "cause"), REFUSED.items())
-def test_doubtful_directory_is_refused(tmp_path, form, cause):
+def test_suspicious_directory_is_refused(tmp_path, form, cause):
     with pytest.raises(errors.Refused, match=cause):
         paths.directory(form.format(tmp_path))
 

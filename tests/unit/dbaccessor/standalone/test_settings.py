@@ -1,4 +1,4 @@
-"""Arguments of `connect` work or get an error that names them, and ids survive a change of address."""
+"""Each `connect` argument either works or is rejected by name, and ids survive a change of address."""
 
 import ipaddress
 from unittest.mock import Mock
@@ -21,7 +21,7 @@ def written(directory, address, members=None, **options):
 
 
 def joined(directory, *members):
-    """Leave the directory of the first member of this cluster."""
+    """Set up the directory of this cluster's first member."""
     written(directory, members[0], members)
     identity = Identity(cluster_uuid="embedded", controller_id=members[0], dqlite_id=1, epoch=Epoch(1, "id"))
     Store(directory).save_identity(identity)
@@ -77,11 +77,11 @@ def test_a_member_listens_on_its_own_port_unless_listen_has_one(tmp_path, addres
     assert written(tmp_path, address, listen=listen).listen_address == expected
 
 
-def test_the_own_address_is_found_in_another_spelling(tmp_path):
+def test_own_address_is_matched_in_a_different_spelling(tmp_path):
     assert settings.parse(tmp_path, "DB1", "a=db1:17666,b=db1:17667").local_id == "a"
 
 
-def test_the_stored_id_holds_at_a_new_address(tmp_path):
+def test_stored_id_is_kept_at_a_new_address(tmp_path):
     written(tmp_path, A)
 
     moved = written(tmp_path, "db1", "db1,db2")
@@ -107,14 +107,14 @@ def test_the_id_can_change_until_the_directory_has_had_data(tmp_path):
         written(tmp_path, A, [f"other={A}", B])
 
 
-def test_the_clusters_id_replaces_only_an_address_and_takes_no_other_entry(tmp_path):
+def test_id_from_the_cluster_replaces_only_an_address_and_no_other_entry(tmp_path):
     plain = settings.parse(tmp_path, A, [A, B])
 
     assert plain.with_local_id("a") == settings.parse(tmp_path, A, [f"a={A}", B])
     assert plain.with_local_id(B) is plain.with_local_id("a").with_local_id("b") is None
 
 
-def test_ids_that_the_member_has_learned_hold_for_members_and_departed(tmp_path):
+def test_learned_ids_apply_to_members_and_departed(tmp_path):
     written(tmp_path, A, [A, B, "db3"])
     Store(tmp_path).save_members(Members(aliases={"db3": C}, moved={B: Move(B, D)}))
 
@@ -163,7 +163,7 @@ def test_an_omitted_entry_stays_listed_until_a_leader_has_no_node_of_it(tmp_path
     assert (corrected.others, corrected.departed, corrected.kept) == ({B: B, C: C}, (), None)
 
 
-def test_the_only_member_forgets_a_typo_at_once(tmp_path):
+def test_only_member_forgets_a_typo_immediately(tmp_path):
     joined(tmp_path, A)
     written(tmp_path, A, [A, D])
 
@@ -172,7 +172,7 @@ def test_the_only_member_forgets_a_typo_at_once(tmp_path):
     assert (corrected.others, corrected.departed) == ({B: B}, ())
 
 
-def test_a_shortened_list_lets_no_member_without_data_found(tmp_path):
+def test_shortened_list_does_not_let_a_member_without_data_bootstrap(tmp_path):
     written(tmp_path, B, [A, B, C])
 
     member_conf.write(settings.parse(tmp_path, B, [B]), tmp_path, found=True)
@@ -188,7 +188,7 @@ def test_an_earlier_typo_does_not_hide_a_move_that_the_member_has_missed(tmp_pat
     assert written(tmp_path, "n1", ["n1", "n2", C]).others.keys() == {B, C, "n2", "typo"}
 
 
-def test_an_address_that_stood_in_for_an_id_has_not_departed(tmp_path):
+def test_address_that_was_used_as_an_id_has_not_departed(tmp_path):
     written(tmp_path, A, [A, B, C])
     news = conf.Changes("id", {"b": conf.Change(1, B), "c": conf.Change(1, C, removed=True)})
 
@@ -228,7 +228,7 @@ def test_a_client_with_only_tls_follows_the_last_valid_members_file(tmp_path):
         assert set(connector._addresses_to_ask()) == {"127.0.0.3:9", "127.0.0.4"}
 
 
-def test_an_unreadable_tls_folder_is_blamed_on_the_user(tmp_path, monkeypatch):
+def test_unreadable_tls_directory_is_reported_as_the_wrong_user(tmp_path, monkeypatch):
     monkeypatch.setattr(settings.text_reader, "read", Mock(side_effect=PermissionError))  # Modes do not stop root.
 
     with pytest.raises(errors.Refused, match=f"^this user cannot read {tmp_path}/members"):
@@ -252,7 +252,7 @@ def test_every_option_is_cleaned(tmp_path, form):
 
 
 @pytest.mark.parametrize("members", ["", '""', "[]", [""], "db1,", ",,db1", "db1 # first db2"])
-def test_an_empty_or_cut_list_founds_no_cluster_but_opens_an_existing_one(tmp_path, members):
+def test_empty_or_truncated_list_opens_an_existing_cluster_but_bootstraps_none(tmp_path, members):
     with pytest.raises(errors.Refused, match="empty or truncated"):
         written(tmp_path, "db1", members, secret=__file__)
 
@@ -268,7 +268,7 @@ def test_ids_and_names_that_an_earlier_version_stored_stay(tmp_path, member, clu
     assert written(tmp_path, "db3", f"{member}=db3", cluster=cluster) == before
 
 
-def test_no_cluster_is_founded_with_a_variable_as_its_name(tmp_path):
+def test_no_cluster_is_bootstrapped_with_a_variable_as_its_name(tmp_path):
     with pytest.raises(conf.BadConf, match="unexpanded variable"):
         member_conf.write(settings.parse(tmp_path, A, None, cluster="${NAME}"), tmp_path, found=True)
 

@@ -1,4 +1,4 @@
-"""Only a wait that lasts is a warning, and it does not flood the log."""
+"""Only long waits produce a warning, and they do not flood the log."""
 
 from dbaccessor.standalone.wait_warnings import WaitWarnings
 from message_facts import has_facts

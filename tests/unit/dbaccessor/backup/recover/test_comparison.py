@@ -80,7 +80,7 @@ def test_rival_epochs_are_refused_until_use_names_one():
     assert has_facts(compare(pair, Path("/d/1")).losses[0].sentence, "everything", "written", "epoch 2", "bb")
 
 
-def test_a_withdrawn_epoch_wins_over_data_that_has_served_only_by_name():
+def test_withdrawn_epoch_wins_over_served_data_only_when_chosen_explicitly():
     withdrawn = candidate(0, TWO, tentative=Tentative(objection="controller 1 was still serving"))
     pair = withdrawn, candidate(1, ONE, index=900)
 
@@ -99,7 +99,7 @@ def test_new_epoch_exceeds_every_known_epoch():
     assert any("epoch 7 (gg) exists" in w for w in plan.warnings)
 
 
-def test_superseded_data_is_chosen_only_by_name():
+def test_superseded_data_is_only_chosen_explicitly():
     plan = compare([candidate(0, ONE, superseded=TWO)])
 
     assert plan.chosen is None
@@ -143,7 +143,7 @@ def test_longer_damaged_log_needs_salvage_or_use():
     assert picked(whole, candidate(1, index=9, damage="x")) == 0
 
 
-def test_data_without_an_identity_needs_use_beside_other_data():
+def test_data_without_an_identity_needs_use_if_there_is_other_data():
     nameless = candidate(1, None)
     assert picked(nameless) == 1, "it is the only directory"
 
@@ -151,7 +151,7 @@ def test_data_without_an_identity_needs_use_beside_other_data():
     assert picked(candidate(0), nameless, use=1) == 1
 
 
-def test_damage_that_costs_no_entry_needs_no_salvage_and_is_no_loss():
+def test_damage_that_loses_no_entry_needs_no_salvage_and_reports_no_loss():
     hurt = dataclasses.replace(candidate(0), log=Log(1, 10, 1, "snapshot-1-8-77 is empty"))
 
     assert compare([hurt]).chosen == hurt
@@ -171,7 +171,7 @@ def test_damaged_data_without_an_identity_needs_salvage_too():
 
 @pytest.mark.parametrize("use", [None, 0])
 def test_log_without_a_readable_entry_is_not_salvaged(use: int | None):
-    """It would be a cluster with an empty database."""
+    """Salvaging it would produce a cluster with an empty database."""
     nothing = candidate(0, term=0, index=0, damage="x is damaged")
 
     for salvage in (False, True):

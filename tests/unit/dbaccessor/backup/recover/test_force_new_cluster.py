@@ -1,4 +1,4 @@
-"""The target of a recovery, and its new epoch: above every epoch number that is known to be taken."""
+"""The target of a recovery, and its new epoch, which is higher than every epoch number known to be in use."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_recovery_exceeds_db_epoch_of_every_given_directory(tmp_path: Path, monk
 
 
 @pytest.mark.parametrize("name", [IDENTITY, MEMBERS, JOURNAL])
-def test_a_directory_with_a_file_of_a_newer_version_is_no_target(tmp_path: Path, name: str):
+def test_directory_with_a_file_of_a_newer_version_is_refused_as_the_target(tmp_path: Path, name: str):
     Store(tmp_path).save_identity(ME)
     (tmp_path / name).write_text('{"schema": 99}')
 

@@ -1,4 +1,4 @@
-"""Completing and undoing what a kill interrupted, on real files; the library's own recovery is a fake here."""
+"""Completing or undoing a change that a kill interrupted, on real files. libdqlite's own recovery is faked."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def test_unfinished_bootstrap_is_deleted_unless_it_has_an_identity(store, recove
     assert not store.data_dir.exists()
 
 
-def test_a_bootstrap_that_fails_is_undone_at_once(tmp_path, monkeypatch):
+def test_failed_bootstrap_is_undone_immediately(tmp_path, monkeypatch):
     store = Store(tmp_path)
 
     def fail(*_: object) -> None:
@@ -99,7 +99,7 @@ def test_a_bootstrap_that_fails_is_undone_at_once(tmp_path, monkeypatch):
 
 
 def unsynced(save: Callable[[Any], None]) -> Callable[[Any], None]:
-    """Write the file, and then fail as if its folder could not be synced."""
+    """Write the file, and then fail as if its directory could not be synced."""
 
     def write_then_fail(value: object) -> None:
         save(value)
@@ -152,7 +152,7 @@ def test_become_single_member_on_a_full_disk_changes_nothing(survivor, recovered
 
 
 def test_become_single_member_exceeds_db_epoch_of_the_configuration(survivor, recovered):
-    """Two epochs of one number are two clusters, and neither supersedes the other."""
+    """Two epochs with the same number are two clusters, and neither supersedes the other."""
     (survivor.state_dir / "controller.conf").write_text('controller-id: "0"\ngeneration: 3\ndb-epoch: 5\n')
 
     disk_changes.become_single_member(survivor, ME, ("controller-1-101",))

@@ -1,4 +1,4 @@
-"""The calls and answers that keep a member without data from founding a cluster."""
+"""The incoming connections and responses that prevent a member without data from bootstrapping a cluster."""
 
 import asyncio
 import os
@@ -22,7 +22,7 @@ ADDRESS = f"127.93.{os.getpid() % 250}.1"
 LATENCY_MS = 2000
 
 
-def test_member_without_data_hears_only_a_cluster_that_counts_it(tmp_path):
+def test_member_without_data_only_accepts_a_cluster_that_includes_it(tmp_path):
     authority.found(secret := tmp_path / "secret")
     authority.sign(secret, ADDRESS, tmp_path / "a")
     authority.sign(secret, "b", tmp_path / "b")
@@ -47,7 +47,7 @@ def test_member_without_data_hears_only_a_cluster_that_counts_it(tmp_path):
 
 
 @pytest.mark.parametrize(("members", "founds"), [({}, True), ({"c": Change(1, "db3")}, False)])
-def test_member_founds_nothing_beside_an_empty_one_that_knows_of_added_members(tmp_path, members, founds):
+def test_member_does_not_bootstrap_if_an_empty_peer_knows_of_added_members(tmp_path, members, founds):
     given = settings.parse(tmp_path, ADDRESS, f"a={ADDRESS},b={ADDRESS}:17667")
 
     async def story():
@@ -63,7 +63,7 @@ def test_member_founds_nothing_beside_an_empty_one_that_knows_of_added_members(t
     assert asyncio.run(story()) is founds
 
 
-def test_a_final_dot_in_only_one_list_does_not_stop_the_bootstrap(tmp_path, monkeypatch):
+def test_trailing_dot_in_only_one_list_does_not_stop_the_bootstrap(tmp_path, monkeypatch):
     async def answer(_):
         return Answer(accepted=True, controller_id="db-2.", address="db-2.")
 
@@ -82,7 +82,7 @@ def test_a_final_dot_in_only_one_list_does_not_stop_the_bootstrap(tmp_path, monk
     ],
     ids=["list forgotten", "name forgotten", "removed", "caller without data"],
 )
-def test_member_that_a_cluster_calls_founds_no_second_one(tmp_path, monkeypatch, caller, changes, founds):
+def test_member_contacted_by_a_cluster_does_not_bootstrap_a_second_one(tmp_path, monkeypatch, caller, changes, founds):
     authority.found(secret := tmp_path / "secret")
     authority.sign(secret, ADDRESS, tmp_path / "a")
     authority.sign(secret, "b", tmp_path / "b")

@@ -1,4 +1,4 @@
-"""How a member's arguments and the changes by commands make one controller.conf."""
+"""How a member's arguments and the membership commands' changes are merged into controller.conf."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_later_command_brings_a_departed_member_back(start):
     assert start(OLD, Changes("id", {"c": Change(2, C), "d": Change(2, D)})) == {**OLD, "d": D}
 
 
-def test_changes_end_when_the_directory_becomes_another_clusters(start, tmp_path):
+def test_changes_are_dropped_when_the_directory_joins_another_cluster(start, tmp_path):
     start(OLD, REPLACED)
     Store(tmp_path).save_identity(msgspec.structs.replace(ME, epoch=Epoch(2, "other-tag")))
 
@@ -69,7 +69,7 @@ def test_removed_member_returns_only_if_the_cluster_was_recovered_on_it(start, t
     assert ("a" in start(OLD)) == is_listed
 
 
-def test_latest_change_of_the_own_cluster_counts_in_any_order():
+def test_latest_change_in_this_cluster_wins_in_any_order():
     later, foreign = Changes("id", {"c": Change(2, C)}), Changes("other", {"d": Change(9, D, True)})
     told = [REPLACED, later, foreign]
 

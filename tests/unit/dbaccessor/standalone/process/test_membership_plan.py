@@ -1,4 +1,4 @@
-"""What each command changes in the list of members, and every refusal."""
+"""How each command changes the member list, and every reason to refuse one."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def replace(member, new_id="", address=""):
         (replace("2", "3", NEW), GONE, {"3": Change(1, NEW, False, 1)}),
     ],
 )
-def test_command_changes_only_what_is_not_so_yet(request_, facts, changes):
+def test_command_makes_only_the_changes_that_are_still_needed(request_, facts, changes):
     assert membership_plan.plan(request_, dataclasses.replace(HEALTHY, **facts)).changes == changes
 
 
@@ -90,7 +90,7 @@ def test_command_that_could_cost_the_quorum_or_data_is_refused(request_, facts, 
         membership_plan.plan(request_, dataclasses.replace(HEALTHY, **facts))
 
 
-def test_changes_name_every_node_at_its_present_address():
+def test_changes_list_every_node_at_its_current_address():
     before = {"0": Change(1, "10.0.0.10"), "1": Change(1, "10.0.0.99")}
     facts = dataclasses.replace(HEALTHY, changes=Changes("c", before))
 
