@@ -63,13 +63,13 @@ CHANGES = (
         "the watchdog leaves a member frozen behind the GIL",
         "dbaccessor.member.cpu_timer:CpuTimer.start",
         "lambda self, cpu_seconds: None",
-        "tests/functional/dbaccessor/standalone/test_watchdog.py::test_a_call_that_keeps_the_gil_ends_the_member",
+        "tests/functional/dbaccessor/standalone/test_watchdog.py::test_call_that_holds_the_gil_makes_the_member_exit",
     ),
     Change(
         "the watchdog leaves a member frozen in libdqlite's loop",
         "dbaccessor.member.watchdog:_ask",
         "lambda node: asyncio.sleep(0)",
-        "tests/functional/dbaccessor/standalone/test_watchdog.py::test_a_stuck_loop_of_libdqlite_ends_the_member",
+        "tests/functional/dbaccessor/standalone/test_watchdog.py::test_stuck_libdqlite_loop_makes_the_member_exit",
     ),
     Change(
         "an ended read is taken for a failover",

@@ -37,7 +37,7 @@ CHANGES = (
         "a backup is called checked without the check that a restore makes",
         "dbaccessor.backup.checking:check",
         "lambda path, scratch=None: archive.unpack(path, None)[0]",
-        f"{_BACKUP}::test_sound_pages_that_cannot_be_restored_fail_the_check",
+        f"{_BACKUP}::test_intact_pages_that_cannot_be_restored_fail_the_check",
     ),
     Change(
         "a restore only skims the archive, and takes a changed value",
@@ -86,6 +86,6 @@ def changed(name, path):
         "a user's table is taken for the mark of a deleted database, and the database is emptied",
         "dbaccessor.sql.internal_tables:is_own",
         "lambda sql: sql is not None",
-        "tests/functional/dbaccessor/test_schema_patches.py::test_users_table_is_not_taken_for_the_mark_of_a_deleted_database",
+        "tests/functional/dbaccessor/test_schema_patches.py::test_users_table_is_not_mistaken_for_the_marker_of_a_deleted_database",
     ),
 )

@@ -56,7 +56,7 @@ async def changed(dialer, member, address):
     answer = await original(dialer, member, address)
     return Answer(accepted=True) if isinstance(answer, str) else answer
 """,
-        "tests/functional/dbaccessor/standalone/test_members.py::test_founding_needs_all_members_and_a_lost_disk_founds_nothing",
+        "tests/functional/dbaccessor/standalone/test_members.py::test_bootstrap_needs_all_members_and_a_lost_disk_bootstraps_nothing",
     ),
     Change(
         "a COMMIT in doubt is sent again: a row may be written twice",

@@ -31,7 +31,7 @@ CHANGES = (
         "a removal leaves a member with a short list alone in it, beside the other voters",
         "dbaccessor.standalone.process.membership_plan:whole_list",
         "lambda planned, facts: {**facts.changes.members, **planned.changes}",
-        _PLANNING + "test_changes_name_every_node_at_its_present_address",
+        _PLANNING + "test_changes_list_every_node_at_its_current_address",
     ),
     Change(
         "a member whose controller.conf was deleted goes on without the members that commands have added",
@@ -50,20 +50,20 @@ CHANGES = (
         "a command in another cluster removes a member of this one",
         "dbaccessor.conf:Changes.of_cluster",
         "staticmethod(lambda own, told: original(own, [Changes(own, changes.members) for changes in told]))",
-        _MEMBER_CONF + "test_latest_change_of_the_own_cluster_counts_in_any_order",
+        _MEMBER_CONF + "test_latest_change_in_this_cluster_wins_in_any_order",
     ),
     Change(
         "a member that has lost its disk founds a cluster beside the members that commands have added",
         "dbaccessor.standalone.process.bootstrap:hear_cluster",
         "lambda _, on_wait: asyncio.sleep(0, on_wait(''))",
-        "tests/unit/dbaccessor/standalone/process/test_bootstrap.py::test_member_without_data_hears_only_a_cluster_that_counts_it",
+        "tests/unit/dbaccessor/standalone/process/test_bootstrap.py::test_member_without_data_only_accepts_a_cluster_that_includes_it",
     ),
     Change(
         "an empty list of members starts a cluster of one",
         "dbaccessor.standalone.settings:check_complete",
         "lambda *_: None",
         "tests/unit/dbaccessor/standalone/test_settings.py"
-        "::test_an_empty_or_cut_list_founds_no_cluster_but_opens_an_existing_one",
+        "::test_empty_or_truncated_list_opens_an_existing_cluster_but_bootstraps_none",
     ),
     Change(
         "an upgrade abandons a directory that has quotes in its name",
@@ -75,6 +75,6 @@ CHANGES = (
         "root restores into files that the service cannot read",
         "dbaccessor.cli.restores:_check_user",
         "lambda *_: None",
-        "tests/unit/dbaccessor/cli/test_members.py::test_root_makes_no_file_where_another_user_runs_the_service",
+        "tests/unit/dbaccessor/cli/test_members.py::test_root_creates_no_file_if_another_user_runs_the_service",
     ),
 )

@@ -38,7 +38,7 @@ CHANGES = (
     ),
     Change(
         "a copy on a spare machine seeks out the members that were down during its restore",
-        "dbaccessor.backup.restoring:_left_behind",
+        "dbaccessor.backup.restoring:_members_to_supersede",
         """
 from dbaccessor.backup import source_check  # The module needs this name for itself.
 changed = lambda members, *_: tuple(members)
