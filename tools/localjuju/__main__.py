@@ -1,4 +1,4 @@
-"""The daemon's process: `python -m localjuju`, started by init inside the run's namespaces."""
+"""The daemon's entry point. `localjuju.init` runs `python -m localjuju` inside the run's namespaces."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ def main() -> int:
     return 0
 
 
-async def _run(served: daemon.Daemon, preload: str) -> None:
-    await served.run(verbs.Verbs, preload)
-    os._exit(0)  # The agents need no shutdown: the kernel ends their hosts with these namespaces.
+async def _run(model_daemon: daemon.Daemon, preload: str) -> None:
+    await model_daemon.run(verbs.Verbs, preload)
+    os._exit(0)  # The agents need no shutdown: the kernel kills their hosts along with these namespaces.
 
 
 if __name__ == "__main__":

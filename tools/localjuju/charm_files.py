@@ -1,4 +1,4 @@
-"""Reads a charm's metadata, and installs a source tree or a packed .charm in a unit's charm folder."""
+"""Reads a charm's metadata, and installs a source tree or a packed .charm in a unit's charm directory."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ exec "${dispatch_path}/venv/bin/python" "${dispatch_path}/src/charm.py"
 
 
 class BadCharm(Exception):
-    """The path holds no charm that can be deployed. The message says why."""
+    """The path is not a deployable charm. The message explains why."""
 
 
 @dataclass(frozen=True)
 class Charm:
-    """A charm's metadata, and the folder from which its files are copied to each unit."""
+    """A charm's metadata, and the directory from which its files are copied to each unit."""
 
     name: str
     summary: str
@@ -48,13 +48,13 @@ class Charm:
     origin: Path
     revision: int
     storages: dict[str, storages.Range] = field(default_factory=dict)
-    requires: dict[str, str] = field(default_factory=dict)  # These two as `peers`.
+    requires: dict[str, str] = field(default_factory=dict)  # `requires` and `provides` have the same form as `peers`.
     provides: dict[str, str] = field(default_factory=dict)
     resources: tuple[str, ...] = ()
 
 
 def stage(path: Path, folder: Path, revision: int) -> Charm:
-    """Put the charm at *path* (a source tree or a .charm file) into *folder*, as it would be unpacked on a unit."""
+    """Unpack or copy the charm at *path* (a source tree or a .charm file) into *folder*, laid out as on a unit."""
     if path.is_file() and zipfile.is_zipfile(path):
         folder.mkdir(parents=True)
         _unpack(path, folder)
@@ -72,34 +72,34 @@ def stage(path: Path, folder: Path, revision: int) -> Charm:
 
 
 def install(charm: Charm, target: Path) -> None:
-    """Replace a unit's charm folder by this charm's files, keeping the state that the charm stores there."""
-    kept = target / ".unit-state.db"
-    state = kept.read_bytes() if kept.exists() else None
+    """Replace a unit's charm directory with this charm's files, preserving the charm's stored state."""
+    state_file = target / ".unit-state.db"
+    state = state_file.read_bytes() if state_file.exists() else None
     if target.exists():
         shutil.rmtree(target)
     shutil.copytree(charm.folder, target, symlinks=True)
     if state is not None:
-        kept.write_bytes(state)
+        state_file.write_bytes(state)
 
 
 def bypass_dispatch(
     argv: Sequence[str], environment: Mapping[str, str], charm: Path, inside: str
 ) -> tuple[Sequence[str], Mapping[str, str]]:
-    """Return the command and environment that our own `dispatch` would exec. Any other command stays unchanged."""
+    """Return the command and environment that our generated `dispatch` would exec. Other commands are unchanged."""
     shell = re.fullmatch(r"((?:\w+=[\w/.-]* )*)(\S+)", argv[2]) if argv[:2] == ["/bin/bash", "-c"] else None
     entry = f"{inside}/dispatch"
     if (shell[2] if shell else argv[0]) != entry or (charm / "dispatch").read_text() != _DISPATCH:
         return argv, environment
     if shell:
-        given = dict(word.split("=") for word in shell[1].split())
-        environment = {**environment, **given, "SHLVL": "0", "_": entry}
+        assignments = dict(word.split("=") for word in shell[1].split())
+        environment = {**environment, **assignments, "SHLVL": "0", "_": entry}
     libraries = (f"{inside}/usr/lib", f"{inside}/lib", f"{inside}/usr/lib/{os.uname().machine}-linux-gnu")
-    told = {
+    dispatch_variables = {
         "PYTHONPATH": f"{inside}/lib:{inside}/src",
         "LD_LIBRARY_PATH": ":".join(libraries),
-        **dict.fromkeys(("PWD", "OLDPWD"), inside),  # The shell's own.
+        **dict.fromkeys(("PWD", "OLDPWD"), inside),  # The shell would set these.
     }
-    return [f"{inside}/venv/bin/python", f"{inside}/src/charm.py"], {**environment, **told}
+    return [f"{inside}/venv/bin/python", f"{inside}/src/charm.py"], {**environment, **dispatch_variables}
 
 
 def _unpack(path: Path, folder: Path) -> None:
@@ -130,17 +130,17 @@ def _unusable_byte_code(folder: str, names: list[str]) -> list[str]:
 
 
 def _copy_tree(path: Path, folder: Path) -> None:
-    described = _load(path / "charmcraft.yaml")
-    if not described and not (path / "metadata.yaml").exists():
+    charmcraft_yaml = _load(path / "charmcraft.yaml")
+    if not charmcraft_yaml and not (path / "metadata.yaml").exists():
         raise BadCharm(f"{path} has neither charmcraft.yaml nor metadata.yaml")
     for name in _COPIED:
         source = path / name
         if source.is_dir():
-            # With the byte code that is there: each unit would compile all of it again in its first hook.
+            # Copy existing bytecode too, or every unit would recompile everything in its first hook.
             shutil.copytree(source, folder / name, symlinks=True, ignore=_unusable_byte_code)
         elif source.exists():
             shutil.copy(source, folder / name)
-    for name, content in _split(described).items():
+    for name, content in _split(charmcraft_yaml).items():
         if (path / name).exists():
             shutil.copy(path / name, folder / name)
         elif content:
@@ -149,13 +149,13 @@ def _copy_tree(path: Path, folder: Path) -> None:
     (folder / "manifest.yaml").write_text(f"analysis: {{attributes: [], result: ignored}}\nbases: {bases}\n")
     (folder / "dispatch").write_text(_DISPATCH)
     (folder / "dispatch").chmod(0o755)
-    # The project's own venv, where a packed charm has one of its own.
+    # A packed charm includes a venv. A source tree uses the project's instead.
     (folder / "venv").symlink_to(sys.prefix)
 
 
-def _split(described: dict[str, Any]) -> dict[str, dict[str, Any]]:
+def _split(charmcraft_yaml: dict[str, Any]) -> dict[str, dict[str, Any]]:
     """Split charmcraft.yaml into the three files that charmcraft packs from it."""
-    ours = {
+    non_metadata_keys = {
         "type",
         "base",
         "bases",
@@ -167,13 +167,13 @@ def _split(described: dict[str, Any]) -> dict[str, dict[str, Any]]:
         "analysis",
         "title",
     }
-    metadata = {k: v for k, v in described.items() if k not in ours}
-    if metadata and "title" in described:
-        metadata["display-name"] = described["title"]
+    metadata = {k: v for k, v in charmcraft_yaml.items() if k not in non_metadata_keys}
+    if metadata and "title" in charmcraft_yaml:
+        metadata["display-name"] = charmcraft_yaml["title"]
     return {
         "metadata.yaml": metadata,
-        "config.yaml": described.get("config") or {},
-        "actions.yaml": described.get("actions") or {},
+        "config.yaml": charmcraft_yaml.get("config") or {},
+        "actions.yaml": charmcraft_yaml.get("actions") or {},
     }
 
 
@@ -199,15 +199,15 @@ def _read(folder: Path, origin: Path, revision: int) -> Charm:
         folder=folder,
         origin=origin,
         revision=revision,
-        storages={name: _range(name, spec) for name, spec in (metadata.get("storage") or {}).items()},
+        storages={name: _storage_range(name, spec) for name, spec in (metadata.get("storage") or {}).items()},
         requires=requires,
         provides=provides,
         resources=tuple(metadata.get("resources") or {}),
     )
 
 
-def _range(name: str, spec: dict[str, Any]) -> storages.Range:
-    """Return how many storages of this name a unit has. Raises BadCharm if the storage is of a kind not offered."""
+def _storage_range(name: str, spec: dict[str, Any]) -> storages.Range:
+    """Return how many volumes of this storage a unit can have. Raises BadCharm if the storage is not supported."""
     if spec.get("type") != "filesystem" or spec.get("shared") or "location" in spec:
         raise BadCharm(
             f'storage "{name}": localjuju only supports unshared filesystem storage without a fixed location'

@@ -1,6 +1,6 @@
-"""Stands in for `charmcraft pack` in tests: packs the charm's source tree, for localjuju on this machine only.
+"""A replacement for `charmcraft pack` in tests. The packed charm only works with localjuju on this machine.
 
-The charm has no packages of its own. It runs with those of the environment that localjuju runs in.
+The charm bundles no packages. It uses those of the environment that localjuju runs in.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from localjuju import charm_files
 
 
 def pack(project: Path, target: Path) -> Path:
-    """Pack the charm of this source tree into the folder `target`, and return its file. Raises BadCharm."""
+    """Pack a source tree into the `target` directory and return the path of the .charm file. Raises BadCharm."""
     with tempfile.TemporaryDirectory() as folder:
         tree = Path(folder) / "charm"
         charm = charm_files.stage(project, tree, 0)

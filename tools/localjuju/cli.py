@@ -1,4 +1,4 @@
-"""The program `localjuju`: Juju's commands from `localjuju.juju_command`, and those that Juju does not have."""
+"""The `localjuju` program: Juju's commands from `localjuju.juju_command`, plus commands that Juju does not have."""
 
 from __future__ import annotations
 
@@ -29,57 +29,57 @@ def as_juju(words: list[str]) -> int:
     """Run a command with localjuju in place of Juju: `as-juju -- pytest tests/integration`."""
     parser = options.Parser("as-juju", model=False)
     controllers.add_run_options(parser)
-    chosen = _parse_with_command(parser, words)
-    # Its packages take half a second to import, and no other command needs them.
+    args = _parse_with_command(parser, words)
+    # Imported here because its dependencies take half a second to import, and no other command needs them.
     from localjuju.as_juju import run as run_as_juju
 
-    return run_as_juju(chosen.command, Client(), options.listed(chosen.preload), chosen.cloud, chosen.juju_version)
+    return run_as_juju(args.command, Client(), options.listed(args.preload), args.cloud, args.juju_version)
 
 
 def exec(words: list[str]) -> None:  # noqa: A001 - The command's name.
     """Run a command on a unit's host, outside any hook context: `exec --unit app/0 -- CMD`."""
     parser = options.Parser("exec")
     parser.add_argument("-u", "--unit", required=True)
-    chosen = _parse_with_command(parser, words)
-    options.replace_process(options.client(chosen.model).on_unit(chosen.unit, chosen.command))
+    args = _parse_with_command(parser, words)
+    options.replace_process(options.client(args.model).on_unit(args.unit, args.command))
 
 
 def shell(words: list[str]) -> None:
     """Run a shell or a command in the run's namespaces, from which every unit can be reached."""
-    chosen = _parse_with_command(options.Parser("shell"), words, default=os.environ.get("SHELL", "/bin/bash"))
-    options.replace_process(options.client(chosen.model).inside(["env", "-C", str(Path.cwd()), *chosen.command]))
+    args = _parse_with_command(options.Parser("shell"), words, default=os.environ.get("SHELL", "/bin/bash"))
+    options.replace_process(options.client(args.model).inside(["env", "-C", str(Path.cwd()), *args.command]))
 
 
 def _parse_with_command(parser: options.Parser, words: list[str], default: str = "") -> argparse.Namespace:
-    """Parse the options. All words after them, or after `--`, are `command`."""
+    """Parse the options, and store everything after them (or after `--`) in `command`."""
     parser.add_argument("command", nargs=argparse.REMAINDER)
-    chosen = parser.parse_args(words)
-    if chosen.command[:1] == ["--"]:
-        del chosen.command[0]
-    if not chosen.command and not default:
+    args = parser.parse_args(words)
+    if args.command[:1] == ["--"]:
+        del args.command[0]
+    if not args.command and not default:
         raise options.BadUsage("no command specified")
-    chosen.command = chosen.command or [default]
-    return chosen
+    args.command = args.command or [default]
+    return args
 
 
 def cloud(words: list[str]) -> None:
     """Show the cloud's address and instances, or its log."""
     parser = options.Parser("cloud", formats=("tabular", "json", "yaml"))
     parser.add_argument("log", nargs="?", choices=["log"], help="print each request and event as a line of JSON")
-    chosen = parser.parse_intermixed_args(words)
-    juju = options.client(chosen.model)
-    if chosen.log:
+    args = parser.parse_intermixed_args(words)
+    juju = options.client(args.model)
+    if args.log:
         for line in juju.call("cloud-log"):
             print(json.dumps(line))
     else:
         shape = juju.call("cloud")
-        options.show(shape, chosen.format, view.cloud_text(shape))
+        options.show(shape, args.format, view.cloud_text(shape))
 
 
 def add_address(words: list[str]) -> None:
     """Give a unit another address, on a new network interface if it has none in that subnet."""
-    added = options.forward("add-address", words, "unit", "cidr")
-    print(f"{added['interface']}: {added['address']} (space {added['space']})", file=sys.stderr)
+    result = options.forward("add-address", words, "unit", "cidr")
+    print(f"{result['interface']}: {result['address']} (space {result['space']})", file=sys.stderr)
 
 
 def update_status(words: list[str]) -> None:
@@ -113,16 +113,16 @@ def cut(words: list[str]) -> None:
         help="only cut traffic to and from this unit; `outside` means `shell` and the cloud",
     )
     parser.add_argument("--one-way", action="store_true", help="drop only the packets that OTHER sends")
-    chosen = parser.parse_intermixed_args(words)
-    options.client(chosen.model).call("cut", units=chosen.unit, other=chosen.other, one_way=chosen.one_way)
+    args = parser.parse_intermixed_args(words)
+    options.client(args.model).call("cut", units=args.unit, other=args.other, one_way=args.one_way)
 
 
 def heal(words: list[str]) -> None:
     """Undo `cut` for the given units, or for all units."""
     parser = options.Parser("heal")
     parser.add_argument("unit", nargs="*")
-    chosen = parser.parse_intermixed_args(words)
-    options.client(chosen.model).call("heal", units=chosen.unit)
+    args = parser.parse_intermixed_args(words)
+    options.client(args.model).call("heal", units=args.unit)
 
 
 def reboot(words: list[str]) -> None:
@@ -149,7 +149,7 @@ def start_juju(words: list[str]) -> None:
     options.forward("start-juju", words)
 
 
-_OWN: tuple[dispatch.Command, ...] = (
+_EXTRA_COMMANDS: tuple[dispatch.Command, ...] = (
     *(destroy, as_juju, exec, shell, cloud, add_address, update_status),
     *(kill, pause, resume, cut, heal, reboot, restart_all, stop_juju, start_juju),
 )
@@ -161,11 +161,11 @@ def main(words: list[str]) -> int:
     parser.add_argument("--home", type=Path)
     parser.add_argument("-h", "--help", action="store_true")
     parser.add_argument("words", nargs=argparse.REMAINDER)
-    chosen = parser.parse_args(words)
-    if chosen.home:
-        os.environ["LOCALJUJU_HOME"] = str(chosen.home.absolute())
-    own = {command.__name__.replace("_", "-"): command for command in _OWN}
-    return dispatch.run("localjuju", _USAGE, [] if chosen.help else chosen.words, own)
+    args = parser.parse_args(words)
+    if args.home:
+        os.environ["LOCALJUJU_HOME"] = str(args.home.absolute())
+    extra_commands = {command.__name__.replace("_", "-"): command for command in _EXTRA_COMMANDS}
+    return dispatch.run("localjuju", _USAGE, [] if args.help else args.words, extra_commands)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Controls a run from Python: starts it, calls its verbs, waits for a status, and runs commands on units."""
+"""Controls a run from Python: starts it, sends it requests, waits for a status and runs commands on units."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from localjuju import namespaces, prerequisites, versions
 
 
 class ClientError(Exception):
-    """The request was refused, or no daemon answered. The message says why."""
+    """The request was rejected, or the daemon did not respond. The message explains why."""
 
 
 class NotRunning(ClientError):
@@ -31,7 +31,7 @@ class WaitTimeout(ClientError):
 
 
 def result(verb: str, answer: bytes) -> Any:
-    """Return the result in a daemon's answer. Raises ClientError with the daemon's reason."""
+    """Extract the result from the daemon's response. Raises ClientError if the daemon reported an error."""
     if not answer:
         raise NotRunning(f"{verb}: localjuju stopped before it responded")
     decoded = json.loads(answer)
@@ -50,7 +50,7 @@ def _lxd_image() -> Path:
 
 
 class Client:
-    """The client of the run in one home. Every call has a deadline."""
+    """A client for the run in one home directory. Every call has a timeout."""
 
     def __init__(self, home: Path | str | None = None) -> None:
         self.home = homes.Home(Path(home).absolute() if home else homes.default_path())
@@ -68,11 +68,14 @@ class Client:
         juju_version: str = versions.DEFAULT.name,
         timeout_seconds: float = 20.0,
     ) -> None:
-        """Start a run in this home and return when it answers. Raises ClientError with the reason if it does not.
+        """Start a run in this home and wait until its daemon responds. Raises ClientError if it fails to start.
 
-        `preload`: packages that hooks and services share. They then start as forks of a process that imported them.
-        `cloud`: "lxd" makes each unit's host an LXD container. Its image is made first, which takes a minute once.
-        `juju_version`: the Juju to imitate, "3.6" or "4.0".
+        `preload` lists packages that hooks and services share. They then start as forks of a process that has already
+        imported those packages.
+
+        With `cloud="lxd"`, each unit's host is an LXD container. Building the image takes a minute the first time.
+
+        `juju_version` is the version to imitate, "3.6" or "4.0".
         """
         if juju_version not in versions.BY_NAME:
             raise ClientError(f'localjuju cannot imitate Juju "{juju_version}": choose {" or ".join(versions.BY_NAME)}')
@@ -87,7 +90,7 @@ class Client:
                 raise ClientError(f"cannot save logs in {keep_logs}: {error.strerror}") from None
         if problem := prerequisites.problem():
             raise ClientError(problem)
-        self.home.remove()  # What a killed watcher left.
+        self.home.remove()  # Clean up after a watcher that was killed.
         try:
             self.home.prepare()
         except homes.BadHome as error:
@@ -114,29 +117,29 @@ class Client:
         while True:
             with contextlib.suppress(ClientError):
                 self.call("ping", deadline_seconds=2)
-                watcher.returncode = 0  # It lives on without us; Popen must not warn about it.
+                watcher.returncode = 0  # The watcher outlives this process, so suppress Popen's warning.
                 return
             if watcher.poll() is not None or time.monotonic() > deadline:
-                said = self.home.log.read_text(errors="replace")[-2000:] if self.home.log.exists() else ""
+                log_tail = self.home.log.read_text(errors="replace")[-2000:] if self.home.log.exists() else ""
                 with contextlib.suppress(ProcessLookupError):
                     watcher.terminate()
-                raise ClientError(f"localjuju failed to start: {said.strip() or 'no output'}")
+                raise ClientError(f"localjuju failed to start: {log_tail.strip() or 'no output'}")
             select.select([], [], [], 0.02)
 
     def destroy(self, timeout_seconds: float = 180.0) -> bool:
-        """End the run and remove every trace of it. False if there was none.
+        """Stop the run and remove everything that it created. Return False if there was no run.
 
-        This can take long, because each LXD container has a root file system to delete.
+        This can be slow with LXD, because each container's root file system has to be deleted.
         """
-        was_there = self.home.is_locked() or self.home.path.joinpath(".localjuju").exists()
+        existed = self.home.is_locked() or self.home.path.joinpath(".localjuju").exists()
         deadline = time.monotonic() + timeout_seconds
         with contextlib.suppress(ClientError):
             self.call("destroy", deadline_seconds=3)
         killed = False
         while self.home.is_locked():
             run = self.home.read_run()
-            late = time.monotonic() > deadline - timeout_seconds + 3
-            if run and late and not killed:  # The daemon hangs. Killing the run's pid 1 kills all its processes.
+            is_overdue = time.monotonic() > deadline - timeout_seconds + 3
+            if run and is_overdue and not killed:  # The daemon hangs. Killing the run's pid 1 kills all its processes.
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(run.init, signal.SIGKILL)
                 killed = True
@@ -144,21 +147,21 @@ class Client:
                 raise ClientError(f"the run in {self.home.path} did not stop within {timeout_seconds:.0f} s")
             select.select([], [], [], 0.02)
         self.home.remove()
-        return was_there
+        return existed
 
     def call(self, verb: str, *, deadline_seconds: float = 30.0, **params: Any) -> Any:
-        """Return the verb's result. Raises ClientError with the daemon's reason, NotRunning if there is no daemon."""
+        """Send a request and return its result. Raises ClientError if it fails, or NotRunning if there is no daemon."""
         try:
             with homes.connect(self.home.path / "api.socket", deadline_seconds) as connection:
                 connection.sendall(json.dumps({"verb": verb, "params": params}).encode() + b"\n")
-                answer = connection.makefile("rb").readline()
+                response = connection.makefile("rb").readline()
         except TimeoutError:
             raise ClientError(f"{verb}: no response within {deadline_seconds:.0f} s") from None
         except OSError as error:
             raise NotRunning(
                 f"localjuju is not running in {self.home.path} ({error.strerror}); start it with `localjuju bootstrap`"
             ) from None
-        return result(verb, answer)
+        return result(verb, response)
 
     def juju(self) -> versions.Version:
         """Return the version of Juju that this run imitates."""
@@ -175,7 +178,7 @@ class Client:
         return units
 
     def wait(self, predicate: Callable[[dict[str, Any]], bool], timeout_seconds: float, what: str) -> dict[str, Any]:
-        """Return the first status that satisfies the predicate. Raises WaitTimeout saying what was waited for."""
+        """Return the first status that satisfies the predicate. Raises WaitTimeout, with `what` in the message."""
         deadline = time.monotonic() + timeout_seconds
         while True:
             status = self.status()
@@ -188,15 +191,15 @@ class Client:
             select.select([], [], [], 0.1)
 
     def wait_settled(self, timeout_seconds: float = 60.0) -> None:
-        """Return when no unit has a hook to run."""
+        """Wait until no unit has a hook left to run."""
         deadline = time.monotonic() + timeout_seconds
-        while doing := self.call("busy"):
+        while pending_work := self.call("busy"):
             if time.monotonic() > deadline:
-                raise WaitTimeout(f"not settled within {timeout_seconds:.0f} s: {doing}")
+                raise WaitTimeout(f"not settled within {timeout_seconds:.0f} s: {pending_work}")
             select.select([], [], [], 0.05)
 
     def inside(self, argv: Sequence[str]) -> list[str]:
-        """Return the command line that runs *argv* where it reaches every unit. The command dies with its caller."""
+        """Return a command line that runs *argv* where every unit is reachable. The command dies with its caller."""
         run = self.home.read_run()
         if run is None:
             raise NotRunning(f"localjuju is not running in {self.home.path}; start it with `localjuju bootstrap`")
@@ -212,11 +215,11 @@ class Client:
         return self.inside([*namespaces.enter_command(pid), "env", "-C", folder, *argv])
 
     def on_instance(self, instance: str, argv: Sequence[str], folder: str = "/root") -> list[str]:
-        """Return the command line that runs *argv* on the host of an instance of the cloud."""
+        """Return the command line that runs *argv* on a cloud instance's host."""
         pid = self.call("enter-instance", instance=instance)["pid"]
         return self.inside([*namespaces.enter_command(pid), "env", "-C", folder, *argv])
 
     def exec(self, unit: str, argv: Sequence[str], timeout_seconds: float = 60.0) -> subprocess.CompletedProcess[str]:
-        """Run a command on a unit's host and collect what it prints. Raises subprocess.TimeoutExpired."""
+        """Run a command on a unit's host and capture its output. Raises subprocess.TimeoutExpired."""
         line = self.on_unit(unit, argv)
         return subprocess.run(line, capture_output=True, text=True, timeout=timeout_seconds, check=False)

@@ -1,4 +1,4 @@
-"""The log of the model, in Juju's line format: from juju-log, the hooks' output and the agents."""
+"""The model's log in Juju's line format. It collects juju-log messages, hook output and agent messages."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class DebugLog:
 
     def since(self, number: int, unit: str = "", level: str = "TRACE") -> Iterator[Record]:
         """Yield the records after `number` with at least this level. If `unit` is given, yield only its records."""
-        least = LEVELS.index(level)
+        min_level = LEVELS.index(level)
         for record in self._records:
-            if record.number > number and LEVELS.index(record.level) >= least and unit in ("", record.unit):
+            if record.number > number and LEVELS.index(record.level) >= min_level and unit in ("", record.unit):
                 yield record

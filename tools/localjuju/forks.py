@@ -1,9 +1,9 @@
-"""Asks the fork server (`localjuju.forkserver`) to start Python programs, and decides which programs it can start.
+"""The client for `localjuju.forkserver`: decides which Python programs can start as forks, and requests them.
 
 These always start in a new interpreter:
 
 - the hooks of a packed charm, or of a source tree with its own `dispatch`;
-- services that use another Python than localjuju's, run as another user, or bring their own shared libraries.
+- services that use a Python other than localjuju's, run as another user, or bring their own shared libraries.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ WRAPPER_SCRIPT = '#!/bin/sh\nexec {} "$@"\n'
 _WRAPPER_SCRIPT = re.compile(rb'#!/bin/sh\nexec (\S+) "\$@"\n')
 # A fork overwrites the server's command line with its own, so the server's is padded to this length.
 COMMAND_LINE_BYTES = 4096
-_SECONDS = 20.0
+_TIMEOUT_SECONDS = 20.0
 _MAX_MESSAGE_BYTES = 1 << 20
 
 
@@ -55,7 +55,7 @@ class Program:
 
 
 def forkable(argv: Sequence[str], environment: Mapping[str, str], disk: Path = Path("/")) -> list[str] | None:
-    """Return the command with its interpreter's real path if a fork can run it, else None.
+    """Return the command, with any wrapper script resolved, if it can run in a fork. Otherwise return None.
 
     The interpreter and its packages must be localjuju's own, and LD_LIBRARY_PATH must not add any library.
     """
@@ -65,9 +65,9 @@ def forkable(argv: Sequence[str], environment: Mapping[str, str], disk: Path = P
     with contextlib.suppress(OSError), (disk / python.lstrip("/")).open("rb") as file:
         if wrapper := _WRAPPER_SCRIPT.fullmatch(file.read(4096)):
             python = os.fsdecode(wrapper[1])
-    place = disk / python.lstrip("/")
-    ours = os.path.realpath(place) == os.path.realpath(sys.executable)
-    if not ours or os.path.realpath(place.parent.parent) != os.path.realpath(sys.prefix):
+    python_path = disk / python.lstrip("/")
+    is_our_python = os.path.realpath(python_path) == os.path.realpath(sys.executable)
+    if not is_our_python or os.path.realpath(python_path.parent.parent) != os.path.realpath(sys.prefix):
         return None
     libraries = [disk / folder.lstrip("/") for folder in environment.get("LD_LIBRARY_PATH", "").split(":") if folder]
     return None if any(any(folder.glob("*.so*")) for folder in libraries) else [python, *words]
@@ -82,26 +82,26 @@ def apply_limits(limits: Mapping[str, int], nice: int | None) -> None:
             value = value if hard == resource.RLIM_INFINITY or 0 <= value <= hard else hard
             resource.setrlimit(kind, (value, value))
     if nice is not None:
-        with contextlib.suppress(PermissionError):  # As systemd does where it is not allowed to.
+        with contextlib.suppress(PermissionError):  # systemd also ignores this error.
             os.setpriority(os.PRIO_PROCESS, 0, nice)
 
 
-# A request is a line of JSON, sent with the program's standard input, output and error. The answer is the exit status,
-# or the pid of a detached program. A program without a host first answers with its pid and a pidfd. There is no answer
-# if the program did not start, or ended with its host. The server's standard error then has the reason.
+# A request is one line of JSON, sent with the program's stdin, stdout and stderr. The response is the exit status, or
+# the pid if the program is detached. For a program without a host, the server first sends the pid and a pidfd. There is
+# no response if the program failed to start or died with its host. The reason is then on the server's stderr.
 
 
 def send(connection: socket.socket, program: Program, files: Sequence[int]) -> None:
-    """Ask for a program with these files as its standard input, output and error."""
+    """Send a request to run a program with `files` as its stdin, stdout and stderr."""
     socket.send_fds(connection, [json.dumps(asdict(program)).encode() + b"\n"], files)
 
 
 def _request(server: Path, program: Program, output: int, errors: int) -> socket.socket:
-    """Ask the server at this socket for a program without input. Return the connection that gets the answer."""
+    """Request a program whose stdin is /dev/null. Return the connection on which the response will arrive."""
     try:
-        connection = homes.connect(server, _SECONDS)
-        with Path(os.devnull).open("rb") as nothing:
-            send(connection, program, [nothing.fileno(), output, errors])
+        connection = homes.connect(server, _TIMEOUT_SECONDS)
+        with Path(os.devnull).open("rb") as devnull:
+            send(connection, program, [devnull.fileno(), output, errors])
     except OSError as error:
         raise ForkFailed(f"fork server unavailable: {error}") from None
     return connection
@@ -111,24 +111,24 @@ def receive(connection: socket.socket) -> tuple[Program, list[int]]:
     """Return the requested program, and its standard input, output and error."""
     text, files = b"", list[int]()
     while not text.endswith(b"\n"):
-        part, some, _, _ = socket.recv_fds(connection, _MAX_MESSAGE_BYTES, 3)
+        part, new_files, _, _ = socket.recv_fds(connection, _MAX_MESSAGE_BYTES, 3)
         if not part:
             raise EOFError("the request was truncated")
-        text, files = text + part, files + some
+        text, files = text + part, files + new_files
     return Program(**json.loads(text)), files
 
 
 def start_detached(server: Path, program: Program, output: int) -> int:
     """Start a detached program, and return its pid on the caller's host. Raises ForkFailed."""
     with _request(server, program, output, output) as connection:
-        answer = connection.recv(4096)
-    if not answer:
+        response = connection.recv(4096)
+    if not response:
         raise ForkFailed("it did not start (see daemon.log)")
-    return int(answer)
+    return int(response)
 
 
 class Fork:
-    """A running program, with the part of the interface of asyncio.subprocess.Process that hooks need."""
+    """A running program. Implements the subset of asyncio.subprocess.Process that hooks need."""
 
     def __init__(self, connection: socket.socket, stdout: asyncio.StreamReader, stderr: asyncio.StreamReader) -> None:
         self.stdout = stdout
@@ -138,9 +138,9 @@ class Fork:
 
     async def wait(self) -> int:
         if self.returncode is None:
-            answer = await asyncio.get_running_loop().sock_recv(self._connection, 4096)
+            response = await asyncio.get_running_loop().sock_recv(self._connection, 4096)
             self._connection.close()
-            self.returncode = int(answer or -signal.SIGKILL)
+            self.returncode = int(response or -signal.SIGKILL)
         return self.returncode
 
     def kill(self) -> None:
@@ -151,18 +151,18 @@ class Fork:
 
 async def start(server: Path, program: Program, limit: int) -> Fork:
     """Start a program on a host, with pipes for its output. Raises ForkFailed."""
-    (output, its_output), (errors, its_errors) = os.pipe(), os.pipe()
-    streams = [await _read(output, limit), await _read(errors, limit)]
+    (output, child_output), (errors, child_errors) = os.pipe(), os.pipe()
+    streams = [await _pipe_reader(output, limit), await _pipe_reader(errors, limit)]
     try:
-        connection = _request(server, program, its_output, its_errors)
+        connection = _request(server, program, child_output, child_errors)
     finally:
-        os.close(its_output)
-        os.close(its_errors)
+        os.close(child_output)
+        os.close(child_errors)
     connection.setblocking(False)
     return Fork(connection, *streams)
 
 
-async def _read(pipe: int, limit: int) -> asyncio.StreamReader:
+async def _pipe_reader(pipe: int, limit: int) -> asyncio.StreamReader:
     stream = asyncio.StreamReader(limit=limit)
     protocol = asyncio.StreamReaderProtocol(stream)
     await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, os.fdopen(pipe, "rb", 0))

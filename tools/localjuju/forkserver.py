@@ -3,9 +3,10 @@
 Imports are most of the cost of a short program. `python -m localjuju.forkserver SOCKET MODULE,…` imports the modules
 once. Each connection to the socket then asks for one program (`localjuju.forks`). The program starts as with
 `python SCRIPT` or `python -m MODULE`: it has its own arguments, environment, files, limits and namespaces, and imports
-the modules of its own folders.
+the modules of its own directories.
 
-A fork keeps what an interpreter fixes at start-up: the hash seed, sys.prefix, sys.flags and the library search path.
+A fork inherits whatever the interpreter fixed at startup: the hash seed, sys.prefix, sys.flags and the library search
+path.
 
 Other programs can build a server of their own from `serve` and `run`.
 """
@@ -34,11 +35,11 @@ from localjuju import forks, namespaces
 
 
 def serve(connections: Generator[socket.socket, None, None]) -> forks.Program:
-    """Fork for each connection. Returns only in a fork, with the program to `run`. The server exits after the last one.
+    """Fork for each connection, and exit after the last one. Returns only in a child, with the program to `run`.
 
-    The generator may import modules for later forks. Each fork closes it, so that it can release the server's files.
+    The generator may import modules for later forks. Each child closes it, so that it can release the server's files.
     """
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # The server does not wait for its forks, which report their own end.
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # Forks report their own exit, so the server does not wait for them.
     for connection in connections:
         if os.fork() == 0:
             break
@@ -54,7 +55,7 @@ def serve(connections: Generator[socket.socket, None, None]) -> forks.Program:
                 _fork_detached(connection)
             else:
                 _fork_supervised(connection, program.host, files)
-        except (OSError, EOFError) as error:  # Its host is going down, or the caller has gone.
+        except (OSError, EOFError) as error:  # The host is going down, or the caller has disconnected.
             print(f"fork failed: {error!r}", file=sys.stderr, flush=True)
             os._exit(1)
     _configure(program, files)
@@ -66,11 +67,14 @@ def preload(modules: Iterable[str]) -> None:
     for name in modules:
         importlib.import_module(name.strip())
     gc.collect()
-    gc.freeze()  # Else the collector would write to all pages that the forks share, and so copy them.
+    gc.freeze()  # Otherwise the collector would write to every shared page, and so force a copy of it.
 
 
 def _fork_supervised(connection: socket.socket, host: int | None, files: list[int]) -> None:
-    """Return in a child on the host. Its parent kills it when the caller hangs up, and sends its exit status."""
+    """Fork on the host, and return only in the child.
+
+    The parent kills the child if the caller disconnects, and reports the child's exit status.
+    """
     if host is not None:
         namespaces.enter(host)
     child = os.fork()
@@ -79,11 +83,11 @@ def _fork_supervised(connection: socket.socket, host: int | None, files: list[in
         return
     for file in files:
         os.close(file)
-    ended = namespaces.pidfd_open(child)
+    pidfd = namespaces.pidfd_open(child)
     if host is None:
-        socket.send_fds(connection, [str(child).encode()], [ended])
-    ready, _, _ = select.select([ended, connection.fileno()], [], [])
-    if ended not in ready:
+        socket.send_fds(connection, [str(child).encode()], [pidfd])
+    ready, _, _ = select.select([pidfd, connection.fileno()], [], [])
+    if pidfd not in ready:
         os.kill(child, signal.SIGKILL)
     _, status = os.waitpid(child, 0)
     with contextlib.suppress(OSError):
@@ -92,7 +96,7 @@ def _fork_supervised(connection: socket.socket, host: int | None, files: list[in
 
 
 def _fork_detached(connection: socket.socket) -> None:
-    """Return in an orphan on the caller's host, which that host's pid 1 has adopted."""
+    """Double-fork on the caller's host, and return only in the grandchild, once the host's pid 1 has adopted it."""
     caller, _, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     namespaces.enter(caller)
     if child := os.fork():
@@ -108,7 +112,7 @@ def _fork_detached(connection: socket.socket) -> None:
 
 
 def _configure(program: forks.Program, files: list[int]) -> None:
-    """Give this process the program's files, folder, limits and environment."""
+    """Give this process the program's files, directory, limits and environment."""
     for number, file in enumerate(files):
         os.dup2(file, number)
         os.close(file)
@@ -141,14 +145,14 @@ def run(program: forks.Program, folders: list[str]) -> int:
             runpy.run_path(words[0], run_name="__main__")
     except Exception as error:  # noqa: BLE001 - Print it as an interpreter does, without this file's frames.
         frames = error.__traceback__
-        while frames and any(frames.tb_frame.f_globals is own for own in (globals(), vars(runpy))):
+        while frames and any(frames.tb_frame.f_globals is namespace for namespace in (globals(), vars(runpy))):
             frames = frames.tb_next
         sys.excepthook(type(error), error.with_traceback(frames), frames)
         return 1
-    except SystemExit as end:
-        if end.code is None or isinstance(end.code, int):
-            return end.code or 0
-        print(end.code, file=sys.stderr)
+    except SystemExit as system_exit:
+        if system_exit.code is None or isinstance(system_exit.code, int):
+            return system_exit.code or 0
+        print(system_exit.code, file=sys.stderr)
         return 1
     return 0
 
@@ -171,19 +175,20 @@ def _accept(listener: socket.socket) -> Generator[socket.socket, None, None]:
 
 
 def _main() -> NoReturn:
-    """Serve the hosts of a run. No trace of localjuju is left in their programs."""
+    """Run the fork server for a run's hosts. localjuju's own modules are removed from each forked program."""
     # sys.path begins with the server's working directory and PYTHONPATH.
     del sys.path[: 1 + len(os.environ["PYTHONPATH"].split(":"))]
-    site.addsitepackages(None)  # A folder that is also in a .pth file, as in an editable install, was listed only once.
-    standard = sys.path.copy()
+    # Restore any directory that is also in a .pth file (editable installs): it was listed only once.
+    site.addsitepackages(None)
+    sys_path = sys.path.copy()
     preload(sys.argv[2].split(","))
     program = serve(_accept(socket.socket(fileno=int(sys.argv[1]))))
     _set_command_line(b"\0".join(map(os.fsencode, program.argv)))
     for name in [name for name in sys.modules if name.partition(".")[0] == __package__]:
         del sys.modules[name]
-    own = [folder for folder in program.environment.get("PYTHONPATH", "").split(":") if folder]
-    # A folder from a .pth file counts only if it exists on this host.
-    _exit(run(program, own + [folder for folder in standard if folder.endswith(".zip") or Path(folder).exists()]))
+    extras = [folder for folder in program.environment.get("PYTHONPATH", "").split(":") if folder]
+    # A directory from a .pth file counts only if it exists on this host.
+    _exit(run(program, extras + [folder for folder in sys_path if folder.endswith(".zip") or Path(folder).exists()]))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Creates and removes the folder of a run, which holds its sockets, its logs and the disks of its units.
+"""Creates and removes the directory of a run, which holds its sockets, its logs and the disks of its units.
 
 Nothing here needs the daemon, so the next command can clean up after a crashed run.
 """
@@ -17,12 +17,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 _MARK = ".localjuju"
-# A path under one of these would lie inside a layer that every unit's host covers.
+# Every unit's host mounts over these directories, so a home under one of them would be hidden.
 _COVERED = ("/etc", "/usr/local", "/opt", "/srv", "/var/log", "/run", "/proc", "/sys", "/dev")
 
 
 class BadHome(Exception):
-    """The folder cannot be used as a home. The message says why."""
+    """The directory cannot be used as a home. The message explains why."""
 
 
 @dataclass(frozen=True)
@@ -36,6 +36,8 @@ class Run:
 
 @dataclass(frozen=True)
 class Home:
+    """The directory of one run, and the paths inside it."""
+
     path: Path
 
     @property
@@ -52,7 +54,7 @@ class Home:
 
     @property
     def fork_socket(self) -> Path:
-        """Where the fork server listens, in a run that has one."""
+        """The fork server's socket, if the run has a fork server."""
         return self.path / "forks.socket"
 
     @property
@@ -69,28 +71,28 @@ class Home:
 
     @property
     def storages(self) -> Path:
-        """The folder of the detached storages."""
+        """The directory that holds detached storage volumes."""
         return self.path / "storages"
 
     @property
     def lxd(self) -> Path:
-        """Where LXD keeps its containers, in a run that has it."""
+        """The directory where LXD keeps its containers, if the run uses LXD."""
         return self.path / "lxd"
 
     @property
     def control_group(self) -> Path:
         """The control group of the run's containers."""
         mounts = (line.split() for line in Path("/proc/mounts").read_text().splitlines())
-        unified = next((where for _, where, kind, *_ in mounts if kind == "cgroup2"), "/sys/fs/cgroup")
+        unified = next((mount_point for _, mount_point, kind, *_ in mounts if kind == "cgroup2"), "/sys/fs/cgroup")
         return Path(unified) / f"localjuju-{hashlib.sha256(str(self.path).encode()).hexdigest()[:12]}"
 
     @property
     def models(self) -> Path:
-        """The folder with the homes of further models, if this is a controller's home."""
+        """The directory that holds the homes of additional models, if this is a controller's home."""
         return self.path / "models"
 
     def prepare(self) -> None:
-        """Create or adopt the folder. Raises BadHome if it holds files that are not localjuju's."""
+        """Create or adopt the directory. Raises BadHome if it holds files that are not localjuju's."""
         real = self.path.resolve()
         for covered in _COVERED:
             if real.is_relative_to(covered):
@@ -106,7 +108,7 @@ class Home:
 
     @contextlib.contextmanager
     def lock(self) -> Iterator[bool]:
-        """Hold the home's lock, or yield False when a watcher holds it."""
+        """Try to take the home's lock. Yield True while holding it, or False if a watcher holds it."""
         fd = os.open(self.path / _MARK, os.O_RDWR | os.O_CLOEXEC)
         try:
             try:
@@ -119,12 +121,12 @@ class Home:
             os.close(fd)
 
     def is_locked(self) -> bool:
-        """Whether a watcher holds this home now."""
+        """Return whether a watcher currently holds this home's lock."""
         try:
-            with self.lock() as free:
-                return not free
+            with self.lock() as acquired:
+                return not acquired
         except FileNotFoundError:
-            return False  # There is no home, or a watcher that ends is removing it at this moment.
+            return False  # The home does not exist, or an exiting watcher is removing it.
 
     def write_run(self, run: Run) -> None:
         temporary = self.path / "run.json.new"
@@ -140,14 +142,14 @@ class Home:
         return run if start_time(run.init) == run.init_started else None
 
     def remove(self) -> None:
-        """Remove the run's files and, if nothing else is in it, the folder. Other files stay."""
+        """Remove the run's files, and the directory too if it is then empty. Other files are left alone."""
         if not (self.path / _MARK).exists():
             return
         for model in self.models.glob(f"*/{_MARK}"):
-            with contextlib.suppress(FileNotFoundError), model.open() as held:
-                fcntl.flock(held, fcntl.LOCK_EX)  # Its watcher ends it because this run has ended.
+            with contextlib.suppress(FileNotFoundError), model.open() as lock_file:
+                fcntl.flock(lock_file, fcntl.LOCK_EX)  # Wait for the model's watcher, which stops when this run does.
         if self.lxd.exists():
-            with contextlib.suppress(OSError):  # A killed watcher's processes need a moment to go.
+            with contextlib.suppress(OSError):  # The processes of a killed watcher take a moment to exit.
                 for group in (*sorted(self.control_group.rglob("*/"), reverse=True), self.control_group):
                     group.rmdir()
         for folder in (self.machines, self.volatile, self.charms, self.storages, self.models, self.lxd):
@@ -185,7 +187,10 @@ def start_time(pid: int) -> str:
 
 
 def listen(path: Path) -> socket.socket:
-    """Return a listening unix socket. It binds through the folder's descriptor, because a path may have 107 bytes."""
+    """Return a listening Unix socket.
+
+    Socket paths are limited to 107 bytes, so it binds through the directory's file descriptor.
+    """
     path.unlink(missing_ok=True)
     server = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     folder = os.open(path.parent, os.O_PATH)
@@ -199,7 +204,7 @@ def listen(path: Path) -> socket.socket:
 
 
 def connect(path: Path, timeout_seconds: float) -> socket.socket:
-    """Connect to a unix socket whose path may be long. Raises OSError if no process listens."""
+    """Connect to a Unix socket, however long its path. Raises OSError if nothing is listening."""
     folder = os.open(path.parent, os.O_PATH)
     client = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     client.settimeout(timeout_seconds)

@@ -1,4 +1,4 @@
-"""Pid 1 of a run: prepares its namespaces, starts the daemon, reaps orphans, and ends with the daemon."""
+"""Pid 1 of a run: prepares its namespaces, starts the daemon, reaps orphans and exits when the daemon does."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from localjuju import namespaces
 
 
 def main(home: homes.Home, daemon_args: list[str]) -> NoReturn:
-    """Run the daemon until it ends, and then end too. The kernel kills everything else in these namespaces."""
+    """Run the daemon and exit when it does. The kernel then kills everything else in these namespaces."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     namespaces.mount("proc", "/proc", "proc")
-    # If the home's file system cannot hold the upper layers of the hosts' root folders, they are stored here.
+    # If the home's file system cannot hold the upper layers of the hosts' root directories, they are stored here.
     home.volatile.mkdir(exist_ok=True)
     namespaces.mount("tmpfs", home.volatile, "tmpfs", data="mode=0755")
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)

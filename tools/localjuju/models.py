@@ -1,7 +1,7 @@
-"""The models of a controller. Each is a run of its own, so that models share neither machines nor a network.
+"""A controller's models. Each is a separate run, so models share neither machines nor a network.
 
-The run in the controller's home is its first model, named `controller` as in Juju. The others are in
-`HOME/models/NAME`, and end with the first one.
+The run in the controller's home is the controller model, named `controller` as in Juju. The other models are in
+`HOME/models/NAME`, and stop when the controller model does.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from pathlib import Path
 
 from localjuju.client import Client, ClientError, NotRunning
 
-# The name of the controller among others, of its only user, and of its own model.
+# The names of the controller, its only user and the controller model.
 CONTROLLER_NAME = "localjuju"
 USER = "admin"
 CONTROLLER = "controller"
@@ -25,7 +25,7 @@ class Models:
         self.controller = Client(home)
 
     def names(self) -> list[str]:
-        """Return the models that run now, the first one first."""
+        """Return the names of the running models, starting with the controller model."""
         if not self.controller.home.is_locked():
             return []
         folder = self.controller.home.models
@@ -55,18 +55,18 @@ class Models:
         if name in self.names():
             raise ClientError(f'model "{name}" already exists')
         client = self._client(name)
-        like = self.controller.call("ping")
+        controller_settings = self.controller.call("ping")
         client.bootstrap(
             die_with=run.init,
             model=name,
-            preload=like["preload"],
-            cloud=like["cloud"],
-            juju_version=like["juju-version"],
+            preload=controller_settings["preload"],
+            cloud=controller_settings["cloud"],
+            juju_version=controller_settings["juju-version"],
         )
         return client
 
     def remove(self, name: str) -> None:
-        """End a model, and remove all of it. Raises ClientError if there is no such model."""
+        """Destroy a model and everything in it. Raises ClientError if there is no such model."""
         if name == CONTROLLER:
             raise ClientError(f'"{name}" is the controller\'s own model; use `localjuju destroy` to remove all models')
         self.client(name).destroy()

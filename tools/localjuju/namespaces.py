@@ -42,19 +42,19 @@ def _check(result: int, what: str) -> None:
 
 
 def unshare(flags: int) -> None:
-    """Give this process new namespaces (of pids: give them to its future children)."""
+    """Move this process into new namespaces. A new pid namespace applies only to its future children."""
     _check(_libc.unshare(flags), "unshare")
 
 
 def pidfd_open(pid: int) -> int:
-    """As `os.pidfd_open`, which conda's Python lacks."""
+    """Equivalent to `os.pidfd_open`, which conda's Python lacks."""
     descriptor: int = _libc.syscall(*map(ctypes.c_long, (_SYS_PIDFD_OPEN, pid, 0)))
     _check(descriptor, "pidfd_open")
     return descriptor
 
 
 def become(uid: int) -> None:
-    """Enter a new user namespace, in which this process has this user and group id. No other id exists there."""
+    """Enter a new user namespace with `uid` as this process's user and group id. No other id is mapped."""
     maps = {"setgroups": "deny", "uid_map": f"{uid} {os.geteuid()} 1", "gid_map": f"{uid} {os.getegid()} 1"}
     unshare(NEW_USERS)
     for name, text in maps.items():
@@ -76,36 +76,36 @@ def mount(source: str | None, target: Path | str, kind: str | None = None, flags
 
 
 def bind(source: Path | str, target: Path | str, *, read_only: bool = False) -> None:
-    """Show *source* at *target* too."""
-    below = []
+    """Bind-mount *source* at *target*."""
+    submounts = []
     try:
         mount(str(source), target, flags=BIND)
     except OSError as error:
         if error.errno != errno.EINVAL:
             raise
-        # A user namespace can show a folder only together with the machine's mounts below it.
+        # In a user namespace, a directory can only be bound together with the machine's mounts under it.
         mount(str(source), target, flags=BIND | RECURSIVE)
-        below = mount_points(Path(target).resolve())
+        submounts = mount_points(Path(target).resolve())
     if read_only:
-        for point in (target, *below):
+        for point in (target, *submounts):
             make_read_only(point)
 
 
 def mount_points(folder: Path = Path("/")) -> list[Path]:
-    """Return the mount points at and below this folder."""
+    """Return the mount points at and below this directory."""
     lines = Path("/proc/self/mountinfo").read_bytes().splitlines()
     points = (Path(os.fsdecode(line.split()[4].decode("unicode_escape").encode("latin-1"))) for line in lines)
     return [point for point in points if point.is_relative_to(folder)]
 
 
 def make_read_only(point: Path | str) -> None:
-    """Forbid writes through this mount, unless it is covered or out of this user's reach."""
+    """Remount a mount point read-only. Do nothing if it is hidden by another mount or inaccessible to this user."""
     try:
-        kept = os.statvfs(point).f_flag & (NO_SUID | NO_DEV | NO_EXEC)  # A user namespace must not drop these.
+        locked_flags = os.statvfs(point).f_flag & (NO_SUID | NO_DEV | NO_EXEC)  # A user namespace must not drop these.
     except OSError:
         return
     try:
-        mount(None, point, flags=REMOUNT | BIND | READ_ONLY | kept)
+        mount(None, point, flags=REMOUNT | BIND | READ_ONLY | locked_flags)
     except OSError as error:
         if error.errno != errno.EINVAL:  # The path leads into a mount that covers this one.
             raise
@@ -122,7 +122,7 @@ def die_with_parent() -> None:
 
 
 def enter(pid: int) -> None:
-    """Join the namespaces of a process; its process numbers are for children that are forked from now on."""
+    """Join a process's namespaces. The pid namespace applies only to children that are forked afterwards."""
     kinds = [os.open(f"/proc/{pid}/ns/{kind}", os.O_RDONLY) for kind in ("ipc", "uts", "net", "pid", "mnt")]
     for kind in kinds:
         _check(_libc.setns(kind, 0), "setns")
@@ -145,7 +145,7 @@ def fork_pid1() -> tuple[int, bool]:
         return pid, False
     os.close(writer)
     die_with_parent()
-    # Had the parent died before the line above, no signal would ever come: its end of the pipe tells.
+    # If the parent died before the prctl call, no signal will arrive. EOF on the pipe detects that case.
     if os.read(reader, 1) != b"!":
         os._exit(1)
     os.close(reader)
@@ -155,13 +155,13 @@ def fork_pid1() -> tuple[int, bool]:
 
 
 def exit_as(status: int) -> NoReturn:
-    """End this process the way a child with this wait status ended (a signal becomes 128 + its number)."""
+    """Exit with the same code as a child that had this wait status. A signal becomes 128 plus its number."""
     code = os.waitstatus_to_exitcode(status)
     os._exit(code if code >= 0 else 128 - code)
 
 
 def enter_command(pid: int, *, with_users: bool = False) -> list[str]:
-    """Return the words before a command that let it run in the namespaces of a process, and die with its caller."""
+    """Return a prefix that makes a command run in a process's namespaces and die with its caller."""
     spaces = ["--mount", "--net", "--pid", "--uts", "--ipc"]
     if with_users:
         spaces += ["--user", "--preserve-credentials"]

@@ -1,6 +1,6 @@
-"""Finds out whether this user can start a run on this machine, and names the remedy if not.
+"""Checks whether this user can start a run on this machine, and suggests a fix if not.
 
-`python -m localjuju.prerequisites` prints the problem, and then exits with 1.
+If there is a problem, `python -m localjuju.prerequisites` prints it and exits with status 1.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-# An ordinary user's PATH often lacks the folders named sbin.
+# An ordinary user's PATH often lacks the sbin directories.
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 _PACKAGES = {
@@ -23,7 +23,7 @@ _PACKAGES = {
     "unshare": "util-linux",
     "perl": "perl-base",
 }
-# The kernel's settings that refuse user namespaces at the first value, and permit them at the second.
+# Kernel settings, each with the value that disables user namespaces and a value that enables them.
 _SETTINGS = {
     "kernel.apparmor_restrict_unprivileged_userns": ("1", "0"),
     "kernel.unprivileged_userns_clone": ("0", "1"),
@@ -38,7 +38,7 @@ _TRIAL_SECONDS = 60
 
 
 def problem() -> str | None:
-    """Try what a run does. Return what is missing, with the remedy, or None."""
+    """Try the operations that a run needs. Return a description of the problem and its fix, or None."""
     path = f"{SYSTEM_PATH}:{os.environ.get('PATH', '')}"
     if missing := [program for program in _PACKAGES if not shutil.which(program, path=path)]:
         packages = " ".join(sorted({_PACKAGES[program] for program in missing}))
@@ -48,7 +48,7 @@ def problem() -> str | None:
         )
     is_root = os.geteuid() == 0
     user = [] if is_root else ["--map-root-user"]
-    done = subprocess.run(
+    result = subprocess.run(
         ["unshare", *user, "--net", "--pid", "--uts", "--ipc", "--kill-child", "--mount-proc", "sh", "-c", _TRIAL],
         env={"PATH": path},
         capture_output=True,
@@ -56,10 +56,10 @@ def problem() -> str | None:
         timeout=_TRIAL_SECONDS,
         check=False,
     )
-    if done.returncode == 0:
+    if result.returncode == 0:
         return None
-    error = done.stderr.partition("\n")[0]
-    if done.returncode == _NO_NETWORK:
+    error = result.stderr.partition("\n")[0]
+    if result.returncode == _NO_NETWORK:
         return (
             f"cannot create a network for the units ({error}). The kernel must support veth,"
             " bridges and nftables on bridges, and a container needs --privileged"
@@ -68,7 +68,7 @@ def problem() -> str | None:
 
 
 def remedy(is_root: bool, settings: Path = Path("/proc/sys")) -> str:
-    """Return what to do where namespaces are refused."""
+    """Return advice for a user who is not allowed to create namespaces."""
     if is_root:
         return "Root needs CAP_SYS_ADMIN and CAP_NET_ADMIN: if this is a container, start it with --privileged"
     for name, (refusing, permitting) in _SETTINGS.items():

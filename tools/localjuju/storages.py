@@ -1,7 +1,7 @@
-"""A model's storages: the file systems that charms have asked for, and the unit that has each. No I/O.
+"""A model's storage volumes: the file systems that charms have requested, and the unit that each is attached to.
 
-As in Juju, a storage of the pool `rootfs` is a folder of its unit's machine, and ends with that machine. A storage of
-the pool `lxd` outlives its unit, and can be attached to another one.
+As in Juju, a volume in the `rootfs` pool is a directory on its unit's machine, and is destroyed with that machine. A
+volume in the `lxd` pool outlives its unit, and can be attached to another one. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ _MEBIBYTES = {"": 1, "M": 1, "G": 1024, "T": 1024 * 1024}
 
 
 class BadStorage(Exception):
-    """The request cannot be carried out. The text says why."""
+    """The storage request was rejected. The message explains why."""
 
 
 @dataclass(frozen=True)
 class Range:
-    """How many storages of one name a unit of the charm has. `most` is None if there is no limit."""
+    """The number of volumes that a unit can have for one storage name. `most` is None if there is no limit."""
 
     least: int = 1
     most: int | None = 1
@@ -32,16 +32,19 @@ class Range:
 
 @dataclass(frozen=True)
 class StorageRequest:
-    """What each new unit of an application gets under one name: `--storage NAME=POOL,COUNT,SIZE`."""
+    """The volumes to create for each new unit, as given by `--storage NAME=POOL,COUNT,SIZE`."""
 
     pool: str = ROOTFS
-    count: int | None = None  # None: as many as the charm needs at least.
+    count: int | None = None  # None means the charm's minimum.
     mebibytes: int = 1024
 
 
 @dataclass
 class Storage:
-    """One file system. `unit` has it at `location`, or "" if it is detached. `destroy_with_unit` overrides the pool."""
+    """One file system, mounted at `location` on `unit`.
+
+    `unit` is "" while the volume is detached. `destroy_with_unit` overrides the pool's default.
+    """
 
     id: str
     pool: str
@@ -67,7 +70,7 @@ def parse_range(text: object) -> Range:
 
 
 def parse_request(text: str) -> StorageRequest:
-    """Return what `POOL,COUNT,SIZE` asks for, in any order, each part optional. Raises BadStorage."""
+    """Parse `POOL,COUNT,SIZE`. Each part is optional, and they can be in any order. Raises BadStorage."""
     pool, count, mebibytes = ROOTFS, 1, 1024
     for word in filter(None, text.split(",")):
         if word.isdecimal():
@@ -83,7 +86,7 @@ def parse_request(text: str) -> StorageRequest:
 
 @dataclass
 class Storages:
-    """All storages of a model, by their ids."""
+    """All of a model's storage volumes, by id."""
 
     juju: versions.Version = versions.DEFAULT
     known: dict[str, Storage] = field(default_factory=dict)
@@ -95,27 +98,28 @@ class Storages:
         return self.known[storage_id]
 
     def of(self, unit: str) -> list[Storage]:
+        """Return the volumes that are attached to this unit."""
         return [storage for storage in self.known.values() if storage.unit == unit]
 
     def provide(self, unit: str, ranges: Mapping[str, Range], requests: Mapping[str, StorageRequest]) -> None:
-        """Create what the unit still lacks."""
+        """Create and attach the volumes that the unit is missing."""
         for name, limits in ranges.items():
             request = requests.get(name, StorageRequest())
-            has = sum(storage.name == name for storage in self.of(unit))
-            for _ in range(has, limits.least if request.count is None else request.count):
+            existing_count = sum(storage.name == name for storage in self.of(unit))
+            for _ in range(existing_count, limits.least if request.count is None else request.count):
                 storage = Storage(f"{name}/{self.next_number}", request.pool, request.mebibytes)
                 self.known[storage.id] = storage
                 self.next_number += 1
                 self.attach(storage.id, unit)
 
     def attach(self, storage_id: str, unit: str) -> None:
-        """Give the storage to the unit, and choose its mount point."""
+        """Attach the volume to the unit, and choose its mount point."""
         storage = self.get(storage_id)
         storage.unit = unit
         storage.location = self.juju.storage_location.format(id=storage_id, attachment=uuid.uuid4())
 
     def check(self, ids: Iterable[str], ranges: Mapping[str, Range], unit: str = "") -> None:
-        """Raise BadStorage unless these storages can all be attached to the unit, which may be a new one."""
+        """Raise BadStorage unless all these volumes can be attached to the unit. Omit `unit` for a new unit."""
         names = [self.get(storage_id).name for storage_id in ids] + [s.name for s in self.of(unit) if unit]
         for storage_id in ids:
             if self.known[storage_id].unit:
@@ -128,7 +132,7 @@ class Storages:
                 raise BadStorage(f'the charm allows at most {most} of storage "{name}" per unit')
 
     def detach(self, storage_id: str, ranges: Mapping[str, Range]) -> None:
-        """Let the unit's next hook be storage-detaching."""
+        """Mark the volume as detaching, which triggers its unit's storage-detaching hook."""
         storage = self.get(storage_id)
         if not storage.unit:
             raise BadStorage(f"storage {storage_id} is not attached")
@@ -139,7 +143,7 @@ class Storages:
         storage.is_detaching = True
 
     def release(self, storage_id: str) -> None:
-        """Record that the unit does not have it any more."""
+        """Record that the volume has been detached, and delete it if it cannot outlive its unit."""
         storage = self.known[storage_id]
         storage.unit, storage.is_detaching = "", False
         if storage.ends_with_unit:

@@ -1,4 +1,4 @@
-"""Receives and answers toolclient's messages, for a unit's agent and for its supervisor."""
+"""The server side of toolclient's protocol, used by a unit's agent and by its supervisor."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _MAX_BYTES = 16 * 1024 * 1024
 
 @dataclass(frozen=True)
 class Call:
-    """One command: its name, arguments, working folder and standard input, and the id of its hook's context."""
+    """One command: its name, arguments, working directory and standard input, and the id of its hook's context."""
 
     context: str
     folder: str
@@ -54,7 +54,7 @@ def encode(answer: Answer) -> bytes:
 
 
 async def serve(server: socket.socket, handler: Handler) -> asyncio.Server:
-    """Answer one call on each connection. If the caller disconnects early, its call is cancelled."""
+    """Serve one call per connection. If the caller disconnects early, its call is cancelled."""
 
     async def serve_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
@@ -86,12 +86,12 @@ async def _unless_disconnected(reader: asyncio.StreamReader, work: Coroutine[Non
 
     The caller sends nothing after its call, so any read that returns means that it has disconnected.
     """
-    doing = asyncio.ensure_future(work)
-    gone = asyncio.ensure_future(reader.read(1))
+    work_task = asyncio.ensure_future(work)
+    disconnect_task = asyncio.ensure_future(reader.read(1))
     try:
-        await asyncio.wait({doing, gone}, return_when=asyncio.FIRST_COMPLETED)
-        return doing.result() if doing.done() else None
+        await asyncio.wait({work_task, disconnect_task}, return_when=asyncio.FIRST_COMPLETED)
+        return work_task.result() if work_task.done() else None
     finally:
-        for task in (doing, gone):
+        for task in (work_task, disconnect_task):
             task.cancel()
-        await asyncio.wait({doing, gone})
+        await asyncio.wait({work_task, disconnect_task})

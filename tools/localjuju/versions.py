@@ -1,6 +1,6 @@
-"""The versions of Juju that localjuju can imitate, and the table of all differences between them.
+"""The Juju versions that localjuju can imitate, and every difference between them.
 
-Other modules read a field of the table. They never compare version numbers.
+Other modules read the fields of `Version`, and never compare version numbers.
 """
 
 from __future__ import annotations
@@ -14,30 +14,30 @@ class Version:
     """How one version of Juju behaves."""
 
     number: str
-    # The mount point of a storage. `id` is such as data/0. `attachment` is a UUID that is new at each attachment.
+    # A volume's mount point. `id` is a storage id such as data/0, and `attachment` is a new UUID for each attachment.
     storage_location: str
     # Whether `juju ssh` and `juju scp` work only after `juju add-ssh-key`.
     needs_ssh_key: bool
-    # Whether `juju refresh` takes a charm with a new relation or extra binding.
+    # Whether `juju refresh` accepts a charm with a new relation or extra binding.
     refresh_adds_endpoints: bool
-    # Whether leader-get, leader-set and the hook leader-settings-changed exist.
+    # Whether leader-get, leader-set and the leader-settings-changed hook exist.
     has_leader_settings: bool
-    # Whether other units see a unit depart as soon as it is dying. Otherwise the units of another application see that
-    # after its relation-broken, and its peers when it is gone.
+    # Whether other units see a unit depart as soon as it is dying. Otherwise, units of other applications see it depart
+    # after its relation-broken hook, and its peers only once it has been removed.
     departs_at_once: bool
     # Whether a dying unit may finish its hooks even after it has left its last relation and storage.
     waits_for_last_hooks: bool
     # The status in goal-state of a unit that has no machine yet.
     goal_without_machine: str
-    # Whether secret-changed follows a unit's first read of a secret that has a later revision than 1.
+    # Whether a unit's first read of a secret triggers secret-changed if the secret is past revision 1.
     announces_first_read: bool
-    # The keys with which a unit's databag begins.
+    # The keys that a unit's databag initially contains.
     address_keys: tuple[str, ...]
     # Whether a follower may read its own application's databag in a relation to another application.
     follower_reads_own_application: bool
-    # The variables that only this version gives to hooks.
+    # The hook environment variables that are specific to this version.
     hook_variables: Mapping[str, str]
-    # The errors of hook commands.
+    # Error messages of hook commands.
     no_such_label: str
     no_such_member: str
     no_access_to_secret: str
@@ -84,5 +84,5 @@ JUJU_4_0 = Version(
 )
 
 BY_NAME = {version.name: version for version in (JUJU_3_6, JUJU_4_0)}
-# python-libjuju, and so pytest-operator, refuses Juju 4.
+# The default is 3.6 because python-libjuju, and therefore pytest-operator, rejects Juju 4.
 DEFAULT = JUJU_3_6

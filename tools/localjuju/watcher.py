@@ -1,9 +1,9 @@
-"""The outermost process of a run: creates the namespaces, waits for the end of the run, and removes its files.
+"""A run's outermost process: creates the namespaces, waits for the run to stop, and removes its files.
 
-The run ends by itself, by a signal, or with the process of --die-with. This process is the only one in the machine's
-own namespaces. If it is killed, the kernel ends the run, because the run's first process dies with its parent. Only the
-files stay then, and the next bootstrap or destroy removes them. Without root, this process first becomes the root of a
-user namespace.
+A run stops when its daemon exits, on a signal, or when the --die-with process exits. The watcher is the only process in
+the machine's own namespaces. If it is killed, the kernel stops the run, because the run's pid 1 dies with its parent.
+Only the files remain, and the next bootstrap or destroy removes them. When it is not run as root, the watcher first
+makes itself root in a new user namespace.
 """
 
 from __future__ import annotations
@@ -29,21 +29,21 @@ def main() -> int:
     parser.add_argument("daemon_args", nargs="*")
     args = parser.parse_args()
     home = homes.Home(args.home)
-    with home.lock() as free:
-        if not free:
+    with home.lock() as acquired:
+        if not acquired:
             print("another run is using this home directory", file=sys.stderr)
             return 1
         return _watch(home, args.die_with, args.keep_logs, args.daemon_args)
 
 
 def _watch(home: homes.Home, die_with: int, keep_logs: Path | None, daemon_args: list[str]) -> int:
-    wanted_end, wake = os.pipe()
+    signal_reader, signal_writer = os.pipe()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, lambda *_: os.write(wake, b"!"))
-    ends = [wanted_end]
+        signal.signal(number, lambda *_: os.write(signal_writer, b"!"))
+    stop_fds = [signal_reader]
     if die_with:
         try:
-            ends.append(namespaces.pidfd_open(die_with))
+            stop_fds.append(namespaces.pidfd_open(die_with))
         except ProcessLookupError:
             home.remove()
             return 0
@@ -54,8 +54,8 @@ def _watch(home: homes.Home, die_with: int, keep_logs: Path | None, daemon_args:
         init.main(home, daemon_args)
     run = homes.Run(watcher=os.getpid(), init=pid, init_started=homes.start_time(pid))
     home.write_run(run)
-    ends.append(namespaces.pidfd_open(pid))
-    select.select(ends, [], [])
+    stop_fds.append(namespaces.pidfd_open(pid))
+    select.select(stop_fds, [], [])
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal.SIGKILL)
     os.waitpid(pid, 0)  # Returns only when every process in its pid namespace is gone.

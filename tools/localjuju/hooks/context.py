@@ -1,10 +1,10 @@
-"""Shows the model to one running hook, and collects the hook's writes. commit() applies them if the hook exits with 0.
+"""A running hook's view of the model. Writes are buffered, and commit() applies them if the hook exits with status 0.
 
-status-set, leader-set, juju-log and action-log take effect at once, as in Juju, even if the hook fails.
-Within one hook, relation-get and status-get repeat their first answer. goal-state does not.
+As in Juju, status-set, leader-set, juju-log and action-log take effect immediately, even if the hook fails. Within one
+hook, relation-get and status-get keep returning their first result, but goal-state does not.
 
-Any process on the host can call `juju-exec -u UNIT COMMANDS`. The commands get such a context as soon as no hook runs,
-and their writes are applied even if they fail.
+Any process on the host can call `juju-exec -u UNIT COMMANDS`. The commands get the same kind of context as soon as no
+hook is running, and their writes are applied even if they fail.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from localjuju.state.relations import Relation
 
 
 class ToolError(Exception):
-    """A hook command has failed. It prints this text after ERROR, and exits with `code`."""
+    """A hook command failed. The command prints this message after ERROR and exits with `code`."""
 
     code = 1
 
 
 class BadArgument(ToolError):
-    """A hook command refuses its arguments."""
+    """A hook command was given invalid arguments."""
 
     code = 2
 
@@ -41,7 +41,7 @@ class ActionRun:
     parameters: dict[str, Any]
     results: dict[str, Any] = field(default_factory=dict)
     failure: str | None = None
-    log: list[tuple[float, str]] = field(default_factory=list)  # When, and what.
+    log: list[tuple[float, str]] = field(default_factory=list)  # Timestamp and message.
 
 
 class HookContext:
@@ -84,8 +84,8 @@ class HookContext:
     # Relations
 
     def relations(self, endpoint: str) -> list[Relation]:
-        found = (self.model.relations[r] for r in sorted(self.members))
-        return [relation for relation in found if relation.ends[self.unit.app] == endpoint]
+        visible_relations = (self.model.relations[r] for r in sorted(self.members))
+        return [relation for relation in visible_relations if relation.ends[self.unit.app] == endpoint]
 
     def relation(self, reference: str) -> Relation:
         """Return a relation by `name:id` or by its id. "" means the hook's own relation."""
@@ -98,14 +98,14 @@ class HookContext:
 
     def read_bag(self, relation: Relation, member: str, *, app: bool) -> dict[str, str]:
         """Return a databag as it was at this hook's first read, with this hook's own changes."""
-        own = self.unit.app
+        own_app = self.unit.app
         owner = member
         if app:
-            owner = secret_store.application_of(member) or relation.remote(own)
+            owner = secret_store.application_of(member) or relation.remote(own_app)
             may_read_own = relation.is_peer or self.is_leader() or self.model.juju.follower_reads_own_application
-            if owner not in relation.ends or (owner == own and not may_read_own):
+            if owner not in relation.ends or (owner == own_app and not may_read_own):
                 raise ToolError("permission denied")
-        # A unit's databag is there as soon as the unit has entered the relation, even before relation-joined.
+        # A unit's databag exists as soon as the unit has entered the relation, even before relation-joined.
         if not app and not relation.has_entered(member):
             raise ToolError(self.model.juju.no_such_member.format(unit=member, relation=relation.key))
         key = (relation.id, owner)
@@ -120,7 +120,7 @@ class HookContext:
         self._bags.setdefault((relation.id, self.unit.app if app else self.unit.name), {}).update(changes)
 
     def storages(self) -> list[str]:
-        """Return the storages that the charm knows of, with the one that this hook is about."""
+        """Return the ids of the storage volumes that the charm knows about, including the subject of this hook."""
         return sorted(self.unit.seen.storages | ({self.hook.storage_id} - {""} if self.hook else set()))
 
     # Ports and charm state
@@ -150,7 +150,7 @@ class HookContext:
         return self.model.secrets if self._secrets is None else self._secrets
 
     def write_secret(self, change: Callable[[secret_store.SecretStore], None]) -> None:
-        """Apply a change to a copy now, so that an error is raised at once. commit() applies it to the model."""
+        """Apply a change to a private copy now, so that errors are raised immediately. commit() updates the model."""
         if self._secrets is None:
             self._secrets = copy.deepcopy(self.model.secrets)
         change(self._secrets)
@@ -161,7 +161,7 @@ class HookContext:
             return store.read(secret_id, label, self.unit.name, refresh=refresh, peek=peek)
 
         content = read(self.secrets())
-        # Which revision a unit tracks is Juju's own data, not a write of the hook. So it stays even if the hook fails.
+        # The revision that a unit tracks is Juju's own state, so the update persists even if the hook fails.
         if self._secrets is not None and (secret_store.id_of(secret_id) in self.model.secrets.secrets or not secret_id):
             try:
                 read(self.model.secrets)
@@ -169,10 +169,10 @@ class HookContext:
                 pass  # This hook has created the secret, and commit() will add it.
         return content
 
-    # The end
+    # Committing
 
     def commit(self) -> None:
-        """Apply all collected writes, or none: then raise ToolError, for example if leadership was lost."""
+        """Apply all buffered writes atomically. Raises ToolError if that is impossible, as after losing leadership."""
         if any(owner == self.unit.app for _, owner in self._bags) and not self.is_leader():
             raise ToolError("leadership was lost before the hook's application settings were written")
         try:

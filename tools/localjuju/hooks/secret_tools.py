@@ -1,6 +1,6 @@
-"""The secret-* commands of hooks.
+"""The secret-* hook commands.
 
-They belong to `localjuju.hooks.tools`, and are separate only because of their size.
+They are part of `localjuju.hooks.tools`, and have their own module only because of their size.
 """
 
 from __future__ import annotations
@@ -46,10 +46,10 @@ def secret_info_get(c: HookContext, o: Options, _: bytes) -> str:
     if o.rest:
         secret = c.secrets().get(o.rest[0])
     else:
-        found = c.secrets().by_label(label, c.unit.name)
-        if found is None or not found.manager(c.unit.name, c.is_leader()):
+        labelled_secret = c.secrets().by_label(label, c.unit.name)
+        if labelled_secret is None or not labelled_secret.manager(c.unit.name, c.is_leader()):
             raise ToolError(f'secret "{label}" not found')
-        secret = found
+        secret = labelled_secret
     if not secret.manager(c.unit.name, c.is_leader()):
         raise ToolError(f'secret "{secret.id}" not found')
     info: dict[str, Any] = {
@@ -66,8 +66,8 @@ def secret_info_get(c: HookContext, o: Options, _: bytes) -> str:
 
 
 def secret_ids(c: HookContext, o: Options, _: bytes) -> str:
-    mine = [s.id for s in c.secrets().secrets.values() if s.manager(c.unit.name, c.is_leader())]
-    return show(o, sorted(mine) or None)
+    managed_ids = [s.id for s in c.secrets().secrets.values() if s.manager(c.unit.name, c.is_leader())]
+    return show(o, sorted(managed_ids) or None)
 
 
 def secret_remove(c: HookContext, o: Options, _: bytes) -> None:
@@ -86,9 +86,9 @@ def secret_revoke(c: HookContext, o: Options, _: bytes) -> None:
 
 def _change_grant(c: HookContext, o: Options, *, grant: bool) -> None:
     secret_id, leader = _id(o), c.is_leader()
-    who = o.get("--unit") or o.get("--app", "--application")
-    relation = c.relation(o.get("--relation", "-r")) if grant or not who else None
-    reader = who or (relation.remote(c.unit.app) if relation else "")
+    grantee = o.get("--unit") or o.get("--app", "--application")
+    relation = c.relation(o.get("--relation", "-r")) if grant or not grantee else None
+    reader = grantee or (relation.remote(c.unit.app) if relation else "")
 
     def change(store: secret_store.SecretStore) -> None:
         secret = store.managed(secret_id, c.unit.name, leader)
@@ -107,14 +107,14 @@ def _id(options: Options) -> str:
 
 
 def _meta(options: Options, now: float) -> dict[str, str]:
-    wanted = {name: options.get(f"--{name}") for name in ("label", "description", "rotate", "expire")}
-    if wanted["expire"]:
-        wanted["expire"] = secret_store.time_text(_expiry(wanted["expire"], now))
-    return {name: value for name, value in wanted.items() if value}
+    metadata = {name: options.get(f"--{name}") for name in ("label", "description", "rotate", "expire")}
+    if metadata["expire"]:
+        metadata["expire"] = secret_store.time_text(_expiry(metadata["expire"], now))
+    return {name: value for name, value in metadata.items() if value}
 
 
 def _expiry(text: str, now: float) -> datetime:
-    """Return the moment that a time or a duration means. A time without a zone is in UTC. Raises BadArgument."""
+    """Parse an expiry given as a timestamp or a duration. The default time zone is UTC. Raises BadArgument."""
     if "T" in text:
         with contextlib.suppress(ValueError):
             moment = datetime.fromisoformat(text)

@@ -59,7 +59,7 @@ def take_apart(arguments: Sequence[str]) -> Options:
 
 
 def show(options: Options, value: Any) -> str:
-    """Return a value in the requested format. Juju's default "smart" shows texts as lines, and maps as YAML."""
+    """Format a value as requested. Juju's default format, "smart", prints strings as lines and maps as YAML."""
     match options.get("--format") or "smart":
         case "json":
             return json.dumps(value, sort_keys=True) + "\n"
@@ -78,8 +78,8 @@ def show(options: Options, value: Any) -> str:
 def pairs(words: Sequence[str]) -> dict[str, str]:
     pairs: dict[str, str] = {}
     for word in words:
-        key, found, value = word.partition("=")
-        if not found or not key:
+        key, separator, value = word.partition("=")
+        if not separator or not key:
             raise ToolError(f'expected "key=value", got "{word}"')
         pairs[key] = value
     return pairs

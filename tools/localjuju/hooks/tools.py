@@ -1,4 +1,4 @@
-"""Answers the hook commands for the daemon, except those for secrets. Their forms and texts are Juju's."""
+"""Implements the hook commands, except those for secrets, with Juju's output formats and error messages."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Tools:
         self.log = log
 
     def run(self, context: HookContext, call: tool_wire.Call) -> tool_wire.Answer:
-        tool = _TABLE.get(call.name)
+        tool = _TOOLS.get(call.name)
         if tool is None:
             return tool_wire.Answer(1, "", f"ERROR {call.name} is not supported by localjuju\n")
         try:
@@ -82,10 +82,10 @@ class Tools:
         info = spaces.network_info(devices)
         first = info["ingress-addresses"][0]
         parts = {"bind-address": first, "ingress-address": first, "egress-subnets": info["egress-subnets"]}
-        asked = {key: part for key, part in parts.items() if f"--{key}" in o.switches}
+        subset = {key: part for key, part in parts.items() if f"--{key}" in o.switches}
         if "--primary-address" in o.switches:
             return show(o, first)
-        return show(o, info if not asked else asked if len(asked) > 1 else next(iter(asked.values())))
+        return show(o, info if not subset else subset if len(subset) > 1 else next(iter(subset.values())))
 
     def unit_get(self, c: HookContext, o: Options, _: bytes) -> str:
         if o.rest not in (("private-address",), ("public-address",)):
@@ -120,9 +120,9 @@ class Tools:
         for_app = o.get("--application").lower() == "true"
         if for_app and not c.is_leader():
             raise ToolError("this unit is not the leader")
-        before = app.status if for_app else c.unit.workload
+        old_status = app.status if for_app else c.unit.workload
         message = o.rest[1] if len(o.rest) > 1 else ""
-        if (before.current, before.message) == (o.rest[0], message):
+        if (old_status.current, old_status.message) == (o.rest[0], message):
             return
         status = c.model.status(o.rest[0], message)
         if for_app:
@@ -145,8 +145,8 @@ class Tools:
         return show(o, shape(status) if "--include-data" in o.switches else status.current)
 
     def juju_log(self, c: HookContext, o: Options, _: bytes) -> None:
-        place = f"{c.hook.endpoint}:{c.hook.relation_id}: " if c.hook and c.hook.relation_id is not None else ""
-        self.log.add(c.unit.name, o.get("--log-level", "-l") or "INFO", "juju-log", place + " ".join(o.rest))
+        prefix = f"{c.hook.endpoint}:{c.hook.relation_id}: " if c.hook and c.hook.relation_id is not None else ""
+        self.log.add(c.unit.name, o.get("--log-level", "-l") or "INFO", "juju-log", prefix + " ".join(o.rest))
 
     def application_version_set(self, c: HookContext, o: Options, _: bytes) -> None:
         c.model.apps[c.unit.app].version = o.rest[0] if o.rest else ""
@@ -169,8 +169,8 @@ class Tools:
         for relation in c.model.relations.of(app.name):
             remote = c.model.apps.get(relation.remote(app.name))
             if remote is not None and not relation.is_peer:
-                there = related.setdefault(relation.ends[app.name], {})
-                there.update({remote.name: goal("joined", c.model.clock()), **goals(remote)})
+                endpoint_goals = related.setdefault(relation.ends[app.name], {})
+                endpoint_goals.update({remote.name: goal("joined", c.model.clock()), **goals(remote)})
         return show(o, {"units": goals(app), "relations": related})
 
     def open_port(self, c: HookContext, o: Options, _: bytes) -> None:
@@ -223,7 +223,7 @@ class Tools:
         _action(c).log.append((c.model.clock(), " ".join(o.rest)))
         self.log.add(c.unit.name, "INFO", "action-log", " ".join(o.rest))
 
-    # Not supported here. The texts are Juju's
+    # Unsupported commands, which fail with Juju's error messages
 
     def credential_get(self, c: HookContext, o: Options, _: bytes) -> str:
         raise ToolError("cannot access cloud credentials")
@@ -237,10 +237,10 @@ class Tools:
         return show(o, [storage for storage in c.storages() if not o.rest or storage.partition("/")[0] == o.rest[0]])
 
     def storage_get(self, c: HookContext, o: Options, _: bytes) -> str:
-        wanted = o.get("-s") or (c.hook.storage_id if c.hook else "")
-        if wanted not in c.storages():
-            raise BadArgument(f'invalid value "{wanted}" for option -s: storage not found')
-        values = {"kind": "filesystem", "location": c.model.storages.get(wanted).location}
+        storage_id = o.get("-s") or (c.hook.storage_id if c.hook else "")
+        if storage_id not in c.storages():
+            raise BadArgument(f'invalid value "{storage_id}" for option -s: storage not found')
+        values = {"kind": "filesystem", "location": c.model.storages.get(storage_id).location}
         if o.rest and o.rest[0] not in values:
             raise ToolError(f'invalid storage attribute "{o.rest[0]}"')
         return show(o, values[o.rest[0]] if o.rest else values)
@@ -272,19 +272,19 @@ def _action(context: HookContext) -> ActionRun:
     return context.action
 
 
-def _plain(tool: Callable[[HookContext, Options, bytes], str | None]) -> Tool:
+def _as_method(tool: Callable[[HookContext, Options, bytes], str | None]) -> Tool:
     return lambda _, context, options, stdin: tool(context, options, stdin)
 
 
-# Juju has these commands. `run` refuses them.
-_NOT_HERE = (
+# Juju has these commands, but `Tools.run` rejects them.
+_UNSUPPORTED = (
     "storage-add",
     "payload-register",
     "payload-status-set",
     "payload-unregister",
 )
 
-_TABLE: dict[str, Tool] = {
+_TOOLS: dict[str, Tool] = {
     "relation-ids": Tools.relation_ids,
     "relation-list": Tools.relation_list,
     "relation-get": Tools.relation_get,
@@ -316,17 +316,17 @@ _TABLE: dict[str, Tool] = {
     "resource-get": Tools.resource_get,
     "storage-list": Tools.storage_list,
     "storage-get": Tools.storage_get,
-    "secret-add": _plain(secret_tools.secret_add),
-    "secret-set": _plain(secret_tools.secret_set),
-    "secret-get": _plain(secret_tools.secret_get),
-    "secret-info-get": _plain(secret_tools.secret_info_get),
-    "secret-ids": _plain(secret_tools.secret_ids),
-    "secret-remove": _plain(secret_tools.secret_remove),
-    "secret-grant": _plain(secret_tools.secret_grant),
-    "secret-revoke": _plain(secret_tools.secret_revoke),
+    "secret-add": _as_method(secret_tools.secret_add),
+    "secret-set": _as_method(secret_tools.secret_set),
+    "secret-get": _as_method(secret_tools.secret_get),
+    "secret-info-get": _as_method(secret_tools.secret_info_get),
+    "secret-ids": _as_method(secret_tools.secret_ids),
+    "secret-remove": _as_method(secret_tools.secret_remove),
+    "secret-grant": _as_method(secret_tools.secret_grant),
+    "secret-revoke": _as_method(secret_tools.secret_revoke),
 }
 
 
 def names(juju: versions.Version) -> list[str]:
-    """Return the names of the hook commands that this Juju has."""
-    return [name for name in (*_TABLE, *_NOT_HERE) if juju.has_leader_settings or not name.startswith("leader-")]
+    """Return the names of the hook commands in this version of Juju."""
+    return [name for name in (*_TOOLS, *_UNSUPPORTED) if juju.has_leader_settings or not name.startswith("leader-")]

@@ -1,1 +1,1 @@
-"""The machines of units: their namespaces, disks and network."""
+"""The units' simulated machines: their namespaces, disks and network."""

@@ -22,7 +22,7 @@ _REPLACED = ("/tmp", "/run", "/var/tmp", "/home", "/root")
 
 
 class HostFailed(Exception):
-    """The host did not come up, or is not up. The message says why."""
+    """The host failed to boot or is down. The message explains why."""
 
 
 class Host:
@@ -43,7 +43,7 @@ class Host:
 
     @property
     def charm_folder(self) -> Path:
-        """The charm's folder as the daemon sees it. The unit sees it at `charm_inside`."""
+        """The charm's directory as the daemon sees it. The unit sees it at `charm_inside`."""
         return self.disk / self.charm_inside.lstrip("/")
 
     @property
@@ -65,7 +65,7 @@ class Host:
             "volatile": str(self.volatile),
             "hostname": self.hostname,
             "tool": tool_files.install_client(self.disk),
-            "visible": _visible(),
+            "visible": _visible_paths(),
             "home": str(self._home.path),
             "forks": self._home.fork_socket.name if self._home.fork_socket.exists() else "",
         }
@@ -99,7 +99,7 @@ class Host:
         return line
 
     async def wait_down(self) -> None:
-        """Return when the host is down, for any reason."""
+        """Wait until the host goes down, for any reason."""
         if self._process:
             await self._process.wait()
 
@@ -107,10 +107,10 @@ class Host:
         """Cut the power: every process of the host is gone when this returns."""
         if self._process is None:
             return
-        victim = self.pid or None
+        init_pid = self.pid or None
         with contextlib.suppress(ProcessLookupError):
-            if victim:
-                os.kill(victim, signal.SIGKILL)
+            if init_pid:
+                os.kill(init_pid, signal.SIGKILL)
             else:
                 self._process.kill()
         await self._process.wait()
@@ -123,22 +123,22 @@ class Host:
         return [*namespaces.enter_command(self.pid), "env", "-C", folder, *argv]
 
     def attach(self, storage: storages.Storage) -> None:
-        """Show a storage on this host. Its folder moves there and back, because a unit sees its disk and no other."""
-        place, kept = self._storage_place(storage), self._home.storages / storage.id
-        if place.exists():
-            return  # The hook runs again.
-        place.parent.mkdir(parents=True, exist_ok=True)
-        kept.rename(place) if kept.exists() else place.mkdir()
+        """Attach a storage volume by moving its directory onto this host's disk, the only one that the unit can see."""
+        path, detached_path = self._storage_path(storage), self._home.storages / storage.id
+        if path.exists():
+            return  # The hook is being retried.
+        path.parent.mkdir(parents=True, exist_ok=True)
+        detached_path.rename(path) if detached_path.exists() else path.mkdir()
 
     def detach(self, storage: storages.Storage) -> None:
-        """Hide a storage from this host. Keep it for another one, or let it end with this host's disk."""
-        place = self._storage_place(storage)
-        if place.exists():
+        """Detach a storage volume. It is either kept for another host or left to be deleted with this host's disk."""
+        path = self._storage_path(storage)
+        if path.exists():
             target = (self.disk / "storages" if storage.ends_with_unit else self._home.storages) / storage.id
             target.parent.mkdir(parents=True, exist_ok=True)
-            place.rename(target)
+            path.rename(target)
 
-    def _storage_place(self, storage: storages.Storage) -> Path:
+    def _storage_path(self, storage: storages.Storage) -> Path:
         return self.disk / storage.location.lstrip("/")
 
     async def discard(self) -> None:
@@ -152,10 +152,12 @@ class Host:
     ) -> asyncio.subprocess.Process | forks.Fork:
         """Start a program on this host, without input and with pipes for its output. Raises HostFailed."""
         if self.pid and self._home.fork_socket.exists():
-            command, told = charm_files.bypass_dispatch(argv, environment, self.charm_folder, self.charm_inside)
-            if forked := forks.forkable(command, told, self.disk):
+            command, command_environment = charm_files.bypass_dispatch(
+                argv, environment, self.charm_folder, self.charm_inside
+            )
+            if fork_command := forks.forkable(command, command_environment, self.disk):
                 try:
-                    program = forks.Program(forked, told, folder, self.pid)
+                    program = forks.Program(fork_command, command_environment, folder, self.pid)
                     return await forks.start(self._home.fork_socket, program, _MAX_LINE)
                 except forks.ForkFailed as error:
                     raise HostFailed(str(error)) from None
@@ -174,7 +176,7 @@ class Host:
         )
 
     async def systemctl(self, *arguments: str, timeout_seconds: float = 120.0) -> tuple[int, str]:
-        """Run systemctl there. Returns (exit code, what it printed)."""
+        """Run systemctl on this host. Return its exit status and output."""
         process = await asyncio.create_subprocess_exec(
             *self.enter([self.systemctl_inside, *arguments]),
             stdin=asyncio.subprocess.DEVNULL,
@@ -206,14 +208,14 @@ class Host:
         return names
 
     async def freeze(self) -> list[str]:
-        """Stop all processes of the services until thaw(), and return the services."""
+        """Suspend all processes of the services until thaw(), and return the service names."""
         return await self.manage("freeze")
 
     async def thaw(self) -> list[str]:
         return await self.manage("thaw")
 
 
-def _visible() -> list[str]:
-    """Folders of the machine that a unit needs, if they lie below a folder that its host replaces."""
-    wanted = {Path(p).resolve() for p in (sys.prefix, sys.base_prefix, Path(__file__).parents[3])}
-    return [str(p) for p in sorted(wanted) if any(p.is_relative_to(m) for m in _REPLACED)]
+def _visible_paths() -> list[str]:
+    """Return the machine's directories that a unit needs, but that its host would hide by mounting over a parent."""
+    paths = {Path(p).resolve() for p in (sys.prefix, sys.base_prefix, Path(__file__).parents[3])}
+    return [str(p) for p in sorted(paths) if any(p.is_relative_to(m) for m in _REPLACED)]

@@ -1,7 +1,7 @@
-"""Creates the network of a run: a bridge for each subnet, a cable to each device of each host, and cuts between hosts.
+"""Creates a run's network: a bridge per subnet, a veth pair per host device, and cuts (partitions) between hosts.
 
-Everything is in the run's network namespace, which has no route out. A cut drops packets silently on the bridge, like a
-broken network. So established connections hang, and are not refused.
+Everything is in the run's network namespace, which has no route to the outside. A cut silently drops packets on the
+bridge, like a broken network, so established connections hang instead of being reset.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from localjuju.state import spaces
 
-# Stands for the run's own namespace where a unit would have its machine number. `shell` and clients run there.
+# Used in place of a machine number for the run's own namespace, where `shell` and clients run.
 OUTSIDE = -1
 
 _RULES = """
@@ -36,14 +36,14 @@ table bridge localjuju {
 
 
 class NetworkFailed(Exception):
-    """ip or nft has failed. The text is their output."""
+    """An ip or nft command failed. The message includes its output."""
 
 
 @dataclass(frozen=True)
 class Cut:
-    """Drops packets from `sources` to `targets`, and those back unless `one_way`.
+    """Drops packets from `sources` to `targets`, and in the other direction too unless `one_way` is set.
 
-    If `targets` is None, it means all units that are not in `sources`.
+    If `targets` is None, the targets are all units that are not in `sources`.
     """
 
     sources: frozenset[int]
@@ -53,11 +53,11 @@ class Cut:
     def pairs(self, machines: set[int]) -> set[tuple[int, int]]:
         """Return the (from, to) pairs that this cut drops among `machines`."""
         targets = machines - self.sources if self.targets is None else self.targets
-        there = {(s, t) for s in self.sources for t in targets if s != t}
-        return there if self.one_way else there | {(t, s) for s, t in there}
+        forward_pairs = {(s, t) for s in self.sources for t in targets if s != t}
+        return forward_pairs if self.one_way else forward_pairs | {(t, s) for s, t in forward_pairs}
 
     def without(self, machine: int) -> Cut | None:
-        """Return the rest of this cut after a machine was healed, or None if nothing is left."""
+        """Return what remains of this cut after healing one machine, or None if nothing remains."""
         sources = self.sources - {machine}
         targets = None if self.targets is None else self.targets - {machine}
         return Cut(sources, targets, self.one_way) if sources and (targets is None or targets) else None
@@ -85,7 +85,7 @@ async def command(*argv: str, stdin: str = "") -> str:
 
 
 class Network:
-    """Creates the network that a Topology describes. It makes one change at a time."""
+    """Creates the network that a Topology describes, applying one change at a time."""
 
     def __init__(self, topology: spaces.Topology) -> None:
         self._topology = topology
@@ -123,23 +123,23 @@ class Network:
         async with self._lock:
             for port in self._wired.pop(machine, set()):
                 # The namespace of the previous host may still exist, and hold the other end.
-                await _remove(port)
+                await _remove_port(port)
         await self.sync_devices(machine, pid)
 
     async def sync_devices(self, machine: int, pid: int) -> None:
         """Create the missing devices and addresses of a running host."""
         await self.sync_subnets()
         async with self._lock:
-            wired = self._wired.setdefault(machine, set())
+            wired_ports = self._wired.setdefault(machine, set())
             outer, inner = [], []
             for device in self._topology.devices.get(machine, []):
                 port = port_name(machine, device)
-                if port not in wired:
+                if port not in wired_ports:
                     outer += [
                         f"link add {port} type veth peer name {device.name} address {device.mac} netns {pid}",
                         f"link set {port} master {device.subnet.bridge} up",
                     ]
-                    wired.add(port)
+                    wired_ports.add(port)
                 for address in device.addresses:
                     dad = " nodad" if address.version == 6 else ""
                     inner.append(f"addr replace {address} dev {device.name}{dad}")
@@ -149,33 +149,33 @@ class Network:
             if inner:
                 enter = ("nsenter", "--target", str(pid), "--net", "--")
                 await command(*enter, "ip", "-batch", "-", stdin="\n".join(inner) + "\n")
-            await self._apply()
+            await self._apply_cuts()
 
     async def disconnect(self, machine: int) -> None:
         """Remove the host's devices, and its cuts."""
         async with self._lock:
             for port in self._wired.pop(machine, set()):
-                await _remove(port)
-            self.cuts = [left for c in self.cuts if (left := c.without(machine))]
-            await self._apply()
+                await _remove_port(port)
+            self.cuts = [remaining_cut for c in self.cuts if (remaining_cut := c.without(machine))]
+            await self._apply_cuts()
 
     async def cut(self, cut: Cut) -> None:
         async with self._lock:
             self.cuts.append(cut)
-            await self._apply()
+            await self._apply_cuts()
 
     async def heal(self, machines: set[int] | None) -> None:
         """Undo all cuts, or only those of these machines."""
         async with self._lock:
-            kept = [] if machines is None else self.cuts
+            remaining_cuts = [] if machines is None else self.cuts
             for machine in machines or ():
-                kept = [left for c in kept if (left := c.without(machine))]
-            self.cuts = kept
-            await self._apply()
+                remaining_cuts = [remaining_cut for c in remaining_cuts if (remaining_cut := c.without(machine))]
+            self.cuts = remaining_cuts
+            await self._apply_cuts()
 
-    async def _apply(self) -> None:
-        """Replace all rules in one transaction. So a cut also applies to devices that were added later."""
-        ports = {m: sorted(wired) for m, wired in self._wired.items()}
+    async def _apply_cuts(self) -> None:
+        """Rebuild all rules in one transaction, so that a cut also covers devices that were added after it."""
+        ports = {m: sorted(wired_ports) for m, wired_ports in self._wired.items()}
         dropped = {p for c in self.cuts for p in c.pairs(set(ports))}
         between = {f'"{s}" . "{t}"' for a, b in dropped for s in ports.get(a, ()) for t in ports.get(b, ())}
         inward = {f'"{p}"' for a, b in dropped if b == OUTSIDE for p in ports.get(a, ())}
@@ -189,20 +189,20 @@ class Network:
 
 
 def port_name(machine: int, device: spaces.Device) -> str:
-    """Return the name of the bridge's end of a device's cable. The kernel allows 15 characters."""
+    """Return the name of the bridge end of a device's veth pair. The kernel allows 15 characters."""
     return f"u{machine}e{device.name.removeprefix('eth')}"
 
 
-async def _remove(port: str) -> None:
-    """Remove the device if it exists. The kernel does this too, some time after the host has ended."""
+async def _remove_port(port: str) -> None:
+    """Remove the device if it exists. The kernel also removes it, some time after the host goes down."""
     try:
         await command("ip", "link", "delete", port)
     except NetworkFailed:
-        if await _exists(port):
+        if await _port_exists(port):
             raise
 
 
-async def _exists(port: str) -> bool:
+async def _port_exists(port: str) -> bool:
     try:
         await command("ip", "link", "show", port)
     except NetworkFailed:

@@ -1,10 +1,13 @@
 """Pid 1 of a unit's host: builds the unit's root file system, then runs the service manager.
 
-The machine's own root is shown read-only, so that a charm can leave nothing behind on it. What a charm writes to is
-the unit's own: /var/lib and the homes are real folders on the home's disk (true fsync, true rename), /etc, /usr/local
-and the like are layers over the machine's, /run and /tmp are memory and empty after each boot.
+The machine's root is mounted read-only, so a charm cannot leave anything behind on it. Every writable location is
+private to the unit:
 
-Without root, a layer cannot change what the real root owns. So those folders are then made like /var/lib.
+- /var/lib and the home directories are real directories in the run's home, so fsync and rename behave normally.
+- /etc, /usr/local and similar directories are overlays on the machine's.
+- /run and /tmp are in memory, and are empty after each boot.
+
+Without root, an overlay cannot modify files that the real root owns, so those directories are treated like /var/lib.
 """
 
 from __future__ import annotations
@@ -24,13 +27,13 @@ from localjuju.systemd import supervisor, systemctl
 
 _LAYERED = ("/etc", "/usr/local", "/opt", "/srv", "/var/log")
 _EMPTY = ("/run", "/tmp", "/var/tmp")
-_OWN = ("/var/lib", "/home", "/root")
-# Never shown from the machine: a real Juju, a real controller or a home there is not this unit's.
-_NOT_SHOWN = ("juju", "ha-controller", "ubuntu", "hactl")
-# Where there are no layers, a unit gets its own copy of these files and folders, because every host changes them.
-_CHANGED = ("/etc/passwd", "/etc/group", "/etc/systemd", "/usr/local/bin")
-_KERNELS = ("/proc", "/sys", "/dev")
-# No service has a sandbox here, so the command after `--` runs in place.
+_DISK_BACKED = ("/var/lib", "/home", "/root")
+# Hide these entries, because a real Juju, controller or home directory on the machine does not belong to the unit.
+_HIDDEN = ("juju", "ha-controller", "ubuntu", "hactl")
+# Without overlays, each unit gets its own copy of these paths, because every host modifies them.
+_COPIED = ("/etc/passwd", "/etc/group", "/etc/systemd", "/usr/local/bin")
+_KERNEL_MOUNTS = ("/proc", "/sys", "/dev")
+# Services are not sandboxed here, so this simply execs the command after `--`.
 _SYSTEMD_RUN = '#!/bin/sh\nwhile [ "$1" != -- ]; do shift || exit; done\nshift\nexec "$@"\n'
 
 
@@ -41,7 +44,7 @@ def main() -> int:
         print(f"pid {pid}", flush=True)
         _, status = os.waitpid(pid, 0)
         namespaces.exit_as(status)
-    # Opened before the unit's own root covers the place where it is.
+    # Open the home now, before the unit's root hides it.
     fork_server = Path(f"/proc/self/fd/{os.open(spec['home'], os.O_PATH)}") / spec["forks"] if spec["forks"] else None
     disk = Path(spec["disk"])
     _make_root(disk, Path(spec["volatile"]), [Path(p) for p in spec["visible"]])
@@ -49,40 +52,40 @@ def main() -> int:
     _install_commands(spec["tool"])
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     print("ready", flush=True)
-    if sys.stdin.readline() != "go\n":  # The daemon connects the network first, as a machine has it before services.
+    if sys.stdin.readline() != "go\n":  # The daemon connects the network first, so that it is up before any service.
         return 1
     asyncio.run(_serve(fork_server))
     return 0
 
 
 def _make_root(disk: Path, volatile: Path, visible: list[Path]) -> None:
-    shown = [(p, os.open(p, os.O_PATH)) for p in visible]
-    machine = namespaces.mount_points()
+    visible_fds = [(p, os.open(p, os.O_PATH)) for p in visible]
+    machine_mounts = namespaces.mount_points()
     layered = [folder for folder in _LAYERED if Path(folder).is_dir()]
-    own = {folder: disk / folder.lstrip("/") for folder in _OWN}
+    backing_dirs = {folder: disk / folder.lstrip("/") for folder in _DISK_BACKED}
     if namespaces.has_one_user():
-        own |= {folder: disk / "mirrors" / folder.lstrip("/") for folder in layered}
+        backing_dirs |= {folder: disk / "mirrors" / folder.lstrip("/") for folder in layered}
     else:
         for folder in layered:
             _layer(folder, disk / "layers", volatile)
-    for folder, backing in own.items():
+    for folder, backing in backing_dirs.items():
         _mirror(Path(folder), backing)
     units = disk / "etc/systemd/system"
     units.mkdir(parents=True, exist_ok=True)
-    own[str(supervisor.UNIT_FOLDER)] = units
-    # All are opened first, because the disk may be below one of the folders that they cover.
-    for folder, fd in [(folder, os.open(backing, os.O_PATH)) for folder, backing in own.items()]:
+    backing_dirs[str(supervisor.UNIT_FOLDER)] = units
+    # Open them all first, because the disk may be under one of the directories that they will cover.
+    for folder, fd in [(folder, os.open(backing, os.O_PATH)) for folder, backing in backing_dirs.items()]:
         Path(folder).mkdir(parents=True, exist_ok=True)
         namespaces.mount(f"/proc/self/fd/{fd}", folder, flags=namespaces.BIND | namespaces.RECURSIVE)
         os.close(fd)
     for folder in _EMPTY:
         namespaces.mount("tmpfs", folder, "tmpfs", namespaces.NO_SUID | namespaces.NO_DEV, "mode=1777")
     _add_user()
-    for path, fd in shown:
-        _show(path, fd)
-    for point in machine:
-        # Best effort on the machine's own mounts: those now covered cannot be reached, which is as good.
-        if not any(point.is_relative_to(k) for k in (*_KERNELS, *_EMPTY, *_LAYERED, *_OWN)):
+    for path, fd in visible_fds:
+        _expose(path, fd)
+    for point in machine_mounts:
+        # Make the machine's mounts read-only where possible. Those that are now covered are unreachable anyway.
+        if not any(point.is_relative_to(k) for k in (*_KERNEL_MOUNTS, *_EMPTY, *_LAYERED, *_DISK_BACKED)):
             namespaces.make_read_only(point)
     namespaces.mount("proc", "/proc", "proc")
     namespaces.mount("sysfs", "/sys", "sysfs", namespaces.READ_ONLY)
@@ -90,19 +93,19 @@ def _make_root(disk: Path, volatile: Path, visible: list[Path]) -> None:
 
 
 def _mirror(folder: Path, backing: Path) -> None:
-    """Show the entries of the machine's *folder*, read-only, in *backing*, a plain folder on disk."""
+    """Show the entries of the machine's *folder*, read-only, in *backing*, a plain directory on disk."""
     backing.mkdir(parents=True, exist_ok=True)
     if not os.access(folder, os.R_OK | os.X_OK):
         return
     for entry in sorted(os.scandir(folder), key=lambda e: e.name):
         target = backing / entry.name
-        if entry.name in _NOT_SHOWN or target.is_symlink():
+        if entry.name in _HIDDEN or target.is_symlink():
             continue
         if entry.is_symlink():
             target.symlink_to(Path(entry.path).readlink())
-        elif entry.path in _CHANGED and entry.is_dir():
+        elif entry.path in _COPIED and entry.is_dir():
             _mirror(Path(entry.path), target)
-        elif entry.path in _CHANGED:
+        elif entry.path in _COPIED:
             if not target.exists():
                 shutil.copyfile(entry.path, target)
         elif entry.is_dir():
@@ -114,21 +117,21 @@ def _mirror(folder: Path, backing: Path) -> None:
 
 
 def _add_user() -> None:
-    """Give the unit the user `ubuntu`, whom Juju's machines have."""
+    """Create the `ubuntu` user, which every Juju machine has."""
     for file, line in (
         ("/etc/passwd", "ubuntu:x:1000:1000::/home/ubuntu:/bin/bash\n"),
         ("/etc/group", "ubuntu:x:1000:\n"),
     ):
-        known = Path(file).read_text()
-        if "\nubuntu:" not in f"\n{known}":
-            Path(file).write_text(line + known)  # The first name of an id counts.
+        content = Path(file).read_text()
+        if "\nubuntu:" not in f"\n{content}":
+            Path(file).write_text(line + content)  # The first entry for an id wins.
     Path("/home/ubuntu").mkdir(exist_ok=True)
     if not namespaces.has_one_user():
         shutil.chown("/home/ubuntu", "ubuntu", "ubuntu")
 
 
 def _layer(folder: str, disk: Path, volatile: Path) -> None:
-    """An overlay over the machine's folder; its upper layer is on disk, or in memory if that disk cannot carry one."""
+    """Mount an overlay on *folder*. The upper layer is on disk, or in memory if the disk does not support that."""
     name = folder.strip("/").replace("/", "-")
     for base in (disk, volatile):
         upper, work = base / name / "upper", base / name / "work"
@@ -142,8 +145,8 @@ def _layer(folder: str, disk: Path, volatile: Path) -> None:
                 raise
 
 
-def _show(path: Path, fd: int) -> None:
-    """Show again, read-only, a folder of the machine that an empty one of the unit's has covered."""
+def _expose(path: Path, fd: int) -> None:
+    """Remount, read-only, a directory of the machine that one of the unit's mounts has hidden."""
     path.mkdir(parents=True, exist_ok=True)
     namespaces.bind(f"/proc/self/fd/{fd}", path, read_only=True)
     os.close(fd)
@@ -163,11 +166,11 @@ def _install_commands(tool: str) -> None:
         real = Path("/usr/bin") / name
         if real.exists():  # Even its full path must not reach the machine's service manager.
             namespaces.bind(tool, real)
-    # A client that reads its name from argv[0] works for both: a bind keeps the name of its place.
+    # The client dispatches on argv[0], which is the invoked name for both symlinks and bind mounts.
 
 
 async def _serve(fork_server: Path | None) -> None:
-    """Be pid 1: supervise, answer systemctl, reap, until the host is killed."""
+    """Run as pid 1 until the host is killed: supervise services, serve systemctl and reap orphans."""
     services = supervisor.Supervisor(fork_server)
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGCHLD, services.reap)

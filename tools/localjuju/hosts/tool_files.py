@@ -11,7 +11,7 @@ _CLIENT = Path(__file__).with_name("toolclient.pl")
 
 
 def install(disk: Path, unit: str, juju: versions.Version) -> None:
-    """Write them below /var/lib/juju/tools of that disk."""
+    """Install the hook commands under /var/lib/juju/tools on the disk."""
     install_client(disk)
     folder = disk / "var/lib/juju/tools" / f"unit-{unit.replace('/', '-')}"
     folder.mkdir(parents=True, exist_ok=True)

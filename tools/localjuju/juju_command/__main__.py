@@ -1,4 +1,4 @@
-"""The program `juju`."""
+"""The `juju` program."""
 
 from __future__ import annotations
 

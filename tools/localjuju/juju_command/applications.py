@@ -10,8 +10,8 @@ from typing import Any
 from localjuju.client import Client, ClientError
 from localjuju.juju_command import options
 
-# What a tool may ask for although all machines are this one.
-_PLACES = ("--base", "--channel", "--constraints", "--revision")
+# Tools may pass these options, but they have no effect, because every unit runs on this machine.
+_IGNORED_OPTIONS = ("--base", "--channel", "--constraints", "--revision")
 
 
 def deploy(words: list[str]) -> None:
@@ -22,55 +22,55 @@ def deploy(words: list[str]) -> None:
     _add_unit_options(parser)
     parser.add_argument("--bind", default="", help='"endpoint=space …"')
     parser.add_argument("--config", action="append", default=[], help="key=value")
-    for option in _PLACES:
+    for option in _IGNORED_OPTIONS:
         parser.accept(option)
     parser.accept("--force", "--trust", value=False)
     parser.add_argument("--storage", action="append", default=[], help="NAME=POOL,SIZE")
     parser.refuse("--resource", "--device", "--overlay")
-    chosen = parser.parse_intermixed_args(words)
-    settings = _new_units(chosen) | {"config": options.pairs(chosen.config), "storage": options.pairs(chosen.storage)}
-    juju = options.client(chosen.model)
+    args = parser.parse_intermixed_args(words)
+    settings = _unit_params(args) | {"config": options.pairs(args.config), "storage": options.pairs(args.storage)}
+    juju = options.client(args.model)
     if not options.is_juju() and not juju.home.is_locked():
         print(f"localjuju is not running: starting it in {juju.home.path}", file=sys.stderr)
         juju.bootstrap()
-    path, bindings = _charm(chosen.charm), _bindings([chosen.bind])
-    result = juju.call("deploy", path=path, name=chosen.application, bind=bindings, **settings)
+    path, bindings = _charm_path(args.charm), _bindings([args.bind])
+    result = juju.call("deploy", path=path, name=args.application, bind=bindings, **settings)
     if options.is_juju():
-        print(f'Deploying "{result["application"]}" from local charm {chosen.charm}', file=sys.stderr)
+        print(f'Deploying "{result["application"]}" from local charm {args.charm}', file=sys.stderr)
     else:
         print(f"Deploying {result['application']}: {', '.join(result['units'])}", file=sys.stderr)
 
 
 def _add_unit_options(parser: options.Parser) -> None:
-    parser.add_argument("-n", "--num-units", type=_positive, default=1)
+    parser.add_argument("-n", "--num-units", type=_positive_int, default=1)
     parser.add_argument(
         "--attach-storage", action="append", default=[], help="a detached storage volume, such as data/0"
     )
-    extra = "a second address for each new unit, such as 10.88.0.5/24, or a subnet to pick one from"
-    parser.add_argument("--extra-address", action="append", default=[], metavar="CIDR", help=extra)
+    extra_help = "a second address for each new unit, such as 10.88.0.5/24, or a subnet to pick one from"
+    parser.add_argument("--extra-address", action="append", default=[], metavar="CIDR", help=extra_help)
     parser.refuse("--to")
 
 
-def _positive(text: str) -> int:
+def _positive_int(text: str) -> int:
     if not text.isdecimal() or int(text) < 1:
         raise options.BadUsage("--num-units must be a positive integer")
     return int(text)
 
 
-def _new_units(chosen: argparse.Namespace) -> dict[str, Any]:
+def _unit_params(args: argparse.Namespace) -> dict[str, Any]:
     """Return the daemon's parameters for the options of `_add_unit_options`."""
-    attach = options.listed(chosen.attach_storage)
-    return {"units": chosen.num_units, "attach_storage": attach, "extra_address": chosen.extra_address}
+    attach = options.listed(args.attach_storage)
+    return {"units": args.num_units, "attach_storage": attach, "extra_address": args.extra_address}
 
 
-def _charm(path: str) -> str:
+def _charm_path(path: str) -> str:
     if options.is_juju() and not path.startswith(("/", ".")):
         raise ClientError(f'localjuju does not support Charmhub: pass the path of a charm, such as "./{path}"')
     return str(Path(path).resolve())
 
 
 def _bindings(words: list[str]) -> dict[str, str]:
-    """Return the spaces by endpoint. A word without `=` is the space of all others."""
+    """Parse `endpoint=space` words into a dict. A word without `=` sets the default space."""
     split = [word.rpartition("=") for word in " ".join(words).split()]
     return {endpoint: space for endpoint, _, space in split}
 
@@ -81,17 +81,17 @@ def refresh(words: list[str]) -> None:
     parser.add_argument("application")
     parser.add_argument("--path", required=True)
     parser.add_argument("--config", action="append", default=[], help="key=value")
-    for option in _PLACES:
+    for option in _IGNORED_OPTIONS:
         parser.accept(option)
     parser.accept("--force", "--force-base", "--force-units", "--trust", value=False)
     storage = "NAME=POOL,SIZE for new units; also applies to existing units if NAME is new in this charm"
     parser.add_argument("--storage", action="append", default=[], help=storage)
     parser.refuse("--resource", "--switch", "--bind")
-    chosen = parser.parse_intermixed_args(words)
-    juju = options.client(chosen.model)
-    juju.call("refresh", app=chosen.application, path=_charm(chosen.path), storage=options.pairs(chosen.storage))
-    if chosen.config:
-        juju.call("config", app=chosen.application, changes=options.pairs(chosen.config))
+    args = parser.parse_intermixed_args(words)
+    juju = options.client(args.model)
+    juju.call("refresh", app=args.application, path=_charm_path(args.path), storage=options.pairs(args.storage))
+    if args.config:
+        juju.call("config", app=args.application, changes=options.pairs(args.config))
 
 
 def add_unit(words: list[str]) -> None:
@@ -99,8 +99,8 @@ def add_unit(words: list[str]) -> None:
     parser = options.Parser("add-unit")
     parser.add_argument("application")
     _add_unit_options(parser)
-    chosen = parser.parse_intermixed_args(words)
-    result = options.client(chosen.model).call("add-unit", app=chosen.application, **_new_units(chosen))
+    args = parser.parse_intermixed_args(words)
+    result = options.client(args.model).call("add-unit", app=args.application, **_unit_params(args))
     if not options.is_juju():
         print(f"Adding {', '.join(result['units'])}", file=sys.stderr)
 
@@ -109,75 +109,78 @@ def remove_unit(words: list[str]) -> None:
     """Remove units after running their final hooks."""
     parser = options.Parser("remove-unit")
     parser.add_argument("unit", nargs="+")
-    _add_removal(parser, "--destroy-storage")
+    _add_removal_options(parser, "--destroy-storage")
     parser.refuse("--num-units")
-    chosen = parser.parse_intermixed_args(words)
-    for unit in chosen.unit:
+    args = parser.parse_intermixed_args(words)
+    for unit in args.unit:
         if "/" not in unit:
             raise options.BadUsage(f'invalid unit name "{unit}"')
-    juju = options.client(chosen.model)
-    known = {unit for app in juju.status()["applications"].values() for unit in app["units"]}
-    if options.is_juju() and (missing := [unit for unit in chosen.unit if unit not in known]):
+    juju = options.client(args.model)
+    existing_units = {unit for app in juju.status()["applications"].values() for unit in app["units"]}
+    if options.is_juju() and (missing := [unit for unit in args.unit if unit not in existing_units]):
         raise ClientError("\n".join(f'removing unit {unit} failed: unit "{unit}" not found' for unit in missing))
-    if _wants_removal(chosen, [f"will remove unit {unit}" for unit in chosen.unit], "unit removal"):
-        how = {"force": chosen.force, "no_wait": chosen.no_wait, "destroy_storage": chosen.destroy_storage}
-        juju.call("remove-unit", units=chosen.unit, **how)
+    if _confirm_removal(args, [f"will remove unit {unit}" for unit in args.unit], "unit removal"):
+        params = {"force": args.force, "no_wait": args.no_wait, "destroy_storage": args.destroy_storage}
+        juju.call("remove-unit", units=args.unit, **params)
 
 
 def remove_application(words: list[str]) -> None:
     """Remove applications and all their units."""
     parser = options.Parser("remove-application")
     parser.add_argument("application", nargs="+")
-    _add_removal(parser, "--destroy-storage")
-    chosen = parser.parse_intermixed_args(words)
-    juju = options.client(chosen.model)
+    _add_removal_options(parser, "--destroy-storage")
+    args = parser.parse_intermixed_args(words)
+    juju = options.client(args.model)
     lines = []
-    for name in chosen.application:
+    for name in args.application:
         app = juju.status()["applications"].get(name)
         if app is None:
             raise ClientError(f'removing application {name} failed: application "{name}" not found')
         lines += [f"will remove application {name}", *(f"- will remove unit {unit}" for unit in app["units"])]
-    if _wants_removal(chosen, lines, "application removal"):
-        for name in chosen.application:
-            juju.call("remove-application", app=name, force=chosen.force, destroy_storage=chosen.destroy_storage)
+    if _confirm_removal(args, lines, "application removal"):
+        for name in args.application:
+            juju.call("remove-application", app=name, force=args.force, destroy_storage=args.destroy_storage)
 
 
 def remove_machine(words: list[str]) -> None:
     """Remove machines and their units. Requires --force."""
     parser = options.Parser("remove-machine")
     parser.add_argument("machine", nargs="+")
-    _add_removal(parser)
+    _add_removal_options(parser)
     parser.refuse("--keep-instance", value=False)
-    chosen = parser.parse_intermixed_args(words)
-    juju = options.client(chosen.model)
-    if _wants_removal(chosen, [f"will remove machine {machine}" for machine in chosen.machine], "machine removal"):
-        juju.call("remove-machine", machines=chosen.machine, force=chosen.force, no_wait=chosen.no_wait)
+    args = parser.parse_intermixed_args(words)
+    juju = options.client(args.model)
+    if _confirm_removal(args, [f"will remove machine {machine}" for machine in args.machine], "machine removal"):
+        juju.call("remove-machine", machines=args.machine, force=args.force, no_wait=args.no_wait)
 
 
-def _add_removal(parser: options.Parser, *more: str) -> None:
+def _add_removal_options(parser: options.Parser, *extra_flags: str) -> None:
     parser.add_argument(
         "--force", action="store_true", help="kill the hosts immediately, without running their final hooks"
     )
     parser.add_argument(
         "--no-wait", action="store_true", help="with --force, also remove them from status and goal-state"
     )
-    for option in (*more, "--no-prompt", "--dry-run"):
+    for option in (*extra_flags, "--no-prompt", "--dry-run"):
         parser.add_argument(option, action="store_true")
 
 
-def _wants_removal(chosen: argparse.Namespace, lines: list[str], what: str) -> bool:
-    """Say what will be removed, and ask unless --no-prompt is given. Raises ClientError if the answer is not yes."""
-    if not options.is_juju() and not chosen.dry_run:
+def _confirm_removal(args: argparse.Namespace, lines: list[str], operation: str) -> bool:
+    """List what will be removed, and prompt unless --no-prompt is given.
+
+    Return False for a dry run. Raises ClientError if the user declines.
+    """
+    if not options.is_juju() and not args.dry_run:
         return True
-    if chosen.no_wait and not chosen.force:
+    if args.no_wait and not args.force:
         raise options.BadUsage("--no-wait without --force not valid")
-    asks = not chosen.no_prompt and not chosen.dry_run
-    if asks:
+    should_prompt = not args.no_prompt and not args.dry_run
+    if should_prompt:
         print("WARNING This command will perform the following actions:", file=sys.stderr)
     print(*lines, sep="\n")
-    if asks:
-        options.confirm("\nContinue [y/N]? ", what)
-    return not chosen.dry_run
+    if should_prompt:
+        options.confirm("\nContinue [y/N]? ", operation)
+    return not args.dry_run
 
 
 def config(words: list[str]) -> None:
@@ -187,15 +190,15 @@ def config(words: list[str]) -> None:
     parser.add_argument("settings", nargs="*", help="key=value to set, or one key to read")
     parser.add_argument("--reset", action="append", default=[], help="comma-separated keys")
     parser.refuse("--file")
-    chosen = parser.parse_intermixed_args(words)
-    juju, app = options.client(chosen.model), chosen.application
-    resets = options.listed(chosen.reset)
-    if resets or len(chosen.settings) > 1 or any("=" in word for word in chosen.settings):
-        juju.call("config", app=app, changes=options.pairs(chosen.settings), reset=resets)
+    args = parser.parse_intermixed_args(words)
+    juju, app = options.client(args.model), args.application
+    resets = options.listed(args.reset)
+    if resets or len(args.settings) > 1 or any("=" in word for word in args.settings):
+        juju.call("config", app=app, changes=options.pairs(args.settings), reset=resets)
         return
     shape = juju.call("config", app=app)
-    if chosen.settings:
-        (key,) = chosen.settings
+    if args.settings:
+        (key,) = args.settings
         if key not in shape["settings"]:
             raise ClientError(f'key "{key}" not found in "{app}" application charm config or application config.')
         print(shape["settings"][key].get("value", ""))
@@ -207,7 +210,7 @@ def config(words: list[str]) -> None:
         "source": "default",
         "description": "ignored by localjuju",
     }
-    options.show({**shape, "application-config": {"trust": trust}}, chosen.format)
+    options.show({**shape, "application-config": {"trust": trust}}, args.format)
 
 
 def bind(words: list[str]) -> None:
@@ -216,9 +219,9 @@ def bind(words: list[str]) -> None:
     parser.add_argument("application")
     parser.add_argument("binding", nargs="+", help="endpoint=space")
     parser.add_argument("--force", action="store_true", help="bind even if a unit has no address in the space")
-    chosen = parser.parse_intermixed_args(words)
-    bindings = _bindings(chosen.binding)
-    options.client(chosen.model).call("bind", app=chosen.application, bindings=bindings, force=chosen.force)
+    args = parser.parse_intermixed_args(words)
+    bindings = _bindings(args.binding)
+    options.client(args.model).call("bind", app=args.application, bindings=bindings, force=args.force)
 
 
 def expose(words: list[str]) -> None:
@@ -235,8 +238,8 @@ def _expose(command: str, words: list[str], *, exposed: bool) -> None:
     parser = options.Parser(command)
     parser.add_argument("application")
     parser.refuse("--endpoints", "--to-cidrs", "--to-spaces")
-    chosen = parser.parse_intermixed_args(words)
-    options.client(chosen.model).call("expose", app=chosen.application, exposed=exposed)
+    args = parser.parse_intermixed_args(words)
+    options.client(args.model).call("expose", app=args.application, exposed=exposed)
 
 
 def trust(words: list[str]) -> None:
@@ -245,8 +248,8 @@ def trust(words: list[str]) -> None:
     parser.add_argument("application")
     parser.accept("--remove", value=False)
     parser.accept("--scope")
-    chosen = parser.parse_intermixed_args(words)
-    options.client(chosen.model).call("config", app=chosen.application)
+    args = parser.parse_intermixed_args(words)
+    options.client(args.model).call("config", app=args.application)
 
 
 def resolved(words: list[str]) -> None:
@@ -255,17 +258,17 @@ def resolved(words: list[str]) -> None:
     parser.add_argument("unit", nargs="*")
     parser.add_argument("--all", action="store_true")
     parser.add_argument("--no-retry", action="store_true", help="mark the hook as done instead of retrying it")
-    chosen = parser.parse_intermixed_args(words)
-    if not chosen.unit and not chosen.all:
+    args = parser.parse_intermixed_args(words)
+    if not args.unit and not args.all:
         raise options.BadUsage("no unit specified")
-    juju = options.client(chosen.model)
-    for unit in chosen.unit or _in_error(juju):
-        juju.call("resolve", unit=unit, retry=not chosen.no_retry)
+    juju = options.client(args.model)
+    for unit in args.unit or _units_in_error(juju):
+        juju.call("resolve", unit=unit, retry=not args.no_retry)
 
 
 resolve = resolved
 
 
-def _in_error(juju: Client) -> list[str]:
+def _units_in_error(juju: Client) -> list[str]:
     apps = juju.status()["applications"].values()
     return [name for app in apps for name, u in app["units"].items() if u["workload-status"]["current"] == "error"]

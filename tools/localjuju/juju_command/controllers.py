@@ -1,4 +1,4 @@
-"""Juju's commands for the controller itself. localjuju has one, with the name `localjuju`."""
+"""Juju's controller commands. There is only one controller, named `localjuju`."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ def bootstrap(words: list[str]) -> None:
     parser.accept("--no-switch", "--force", value=False)
     for option in ("--bootstrap-base", "--bootstrap-constraints", "--config", "--constraints", "--model-default"):
         parser.accept(option)
-    chosen = parser.parse_intermixed_args(words)
-    if chosen.controller != CONTROLLER_NAME:
+    args = parser.parse_intermixed_args(words)
+    if args.controller != CONTROLLER_NAME:
         raise ClientError(f"localjuju supports only one controller, named {CONTROLLER_NAME}")
     Client().bootstrap(
-        die_with=chosen.die_with,
-        update_status_interval=chosen.update_status_interval,
-        lease_seconds=chosen.lease_seconds,
-        keep_logs=chosen.keep_logs,
-        preload=options.listed(chosen.preload),
-        cloud=chosen.cloud,
-        juju_version=chosen.juju_version or versions.DEFAULT.name,
+        die_with=args.die_with,
+        update_status_interval=args.update_status_interval,
+        lease_seconds=args.lease_seconds,
+        keep_logs=args.keep_logs,
+        preload=options.listed(args.preload),
+        cloud=args.cloud,
+        juju_version=args.juju_version or versions.DEFAULT.name,
     )
 
 
@@ -59,20 +59,20 @@ def destroy_controller(words: list[str]) -> None:
     parser.add_argument("--no-prompt", action="store_true")
     parser.add_argument("--destroy-all-models", action="store_true")
     parser.accept("--destroy-storage", "--release-storage", "--force", "--no-wait", value=False)
-    chosen = parser.parse_intermixed_args(words)
-    if chosen.controller != CONTROLLER_NAME:
-        raise ClientError(f"controller {chosen.controller} not found")
-    others = Models().names()[1:]
-    if others and not chosen.destroy_all_models:
+    args = parser.parse_intermixed_args(words)
+    if args.controller != CONTROLLER_NAME:
+        raise ClientError(f"controller {args.controller} not found")
+    other_models = Models().names()[1:]
+    if other_models and not args.destroy_all_models:
         raise ClientError(
-            f'cannot destroy controller "{chosen.controller}": it has the models {", ".join(others)}; '
+            f'cannot destroy controller "{args.controller}": it has the models {", ".join(other_models)}; '
             "--destroy-all-models destroys them too"
         )
-    if not chosen.no_prompt:
-        question = f"To continue, enter the name of the controller to be destroyed: {chosen.controller}\n"
-        options.confirm(question, "controller destruction", chosen.controller)
+    if not args.no_prompt:
+        question = f"To continue, enter the name of the controller to be destroyed: {args.controller}\n"
+        options.confirm(question, "controller destruction", args.controller)
     if not Client().destroy():
-        raise ClientError(f"controller {chosen.controller} not found")
+        raise ClientError(f"controller {args.controller} not found")
 
 
 def kill_controller(words: list[str]) -> None:
@@ -82,28 +82,28 @@ def kill_controller(words: list[str]) -> None:
 
 def controllers(words: list[str]) -> None:
     """List the controller, if it is running."""
-    chosen = options.Parser("controllers", model=False, formats=("tabular", "json", "yaml")).parse_args(words)
+    args = options.Parser("controllers", model=False, formats=("tabular", "json", "yaml")).parse_args(words)
     names = [CONTROLLER_NAME] if Client().home.is_locked() else []
-    found = {name: {"current-model": options.current_model(), "user": USER} for name in names}
-    shape = {"controllers": found, "current-controller": CONTROLLER_NAME}
-    options.show(shape, chosen.format, "".join(f"{name}*\n" for name in found))
+    details = {name: {"current-model": options.current_model(), "user": USER} for name in names}
+    shape = {"controllers": details, "current-controller": CONTROLLER_NAME}
+    options.show(shape, args.format, "".join(f"{name}*\n" for name in details))
 
 
 def whoami(words: list[str]) -> None:
     """Show the controller, the model and the user."""
-    chosen = options.Parser("whoami", model=False, formats=("tabular", "json", "yaml")).parse_args(words)
+    args = options.Parser("whoami", model=False, formats=("tabular", "json", "yaml")).parse_args(words)
     if not Client().home.is_locked():
         raise ClientError("no controller is running: start one with `juju bootstrap`")
     shape = {"controller": CONTROLLER_NAME, "model": options.current_model(), "user": USER}
-    options.show(shape, chosen.format, "".join(f"{key.capitalize() + ':':12}{text}\n" for key, text in shape.items()))
+    options.show(shape, args.format, "".join(f"{key.capitalize() + ':':12}{text}\n" for key, text in shape.items()))
 
 
 def version(words: list[str]) -> None:
     """Show the Juju version that localjuju imitates."""
     parser = options.Parser("version", model=False, formats=("smart", "json", "yaml"))
     parser.add_argument("--all", action="store_true")
-    chosen = parser.parse_args(words)
+    args = parser.parse_args(words)
     architecture = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
     juju = Client().juju() if Client().home.is_locked() else versions.DEFAULT
     text = f"{juju.number}-localjuju-{architecture}"
-    options.show({"version": text} if chosen.all else text, chosen.format, f"{text}\n")
+    options.show({"version": text} if args.all else text, args.format, f"{text}\n")

@@ -1,4 +1,4 @@
-"""Finds and runs a command of `juju` or `localjuju`. The exit status is 1 for a failure, and 2 for wrong usage."""
+"""Finds and runs a `juju` or `localjuju` subcommand. The exit status is 1 for a failure and 2 for a usage error."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from collections.abc import Callable, Mapping
 from localjuju.client import ClientError
 from localjuju.juju_command import options
 
-# It takes the words after its name, and may return an exit status. Its docstring is its help.
+# A command takes its arguments and may return an exit status. Its docstring is its help text.
 Command = Callable[[list[str]], int | None]
 
-# Only the module of the command is imported: tools poll `juju status`.
+# Only the requested command's module is imported. Startup time matters, because tools poll `juju status`.
 _COMMANDS = {
     "applications": (
         *("add-unit", "bind", "config", "deploy", "refresh", "remove-application", "remove-unit"),
@@ -46,7 +46,8 @@ def run(program: str, usage: str, words: list[str], own: Mapping[str, Command]) 
         print(f"ERROR {error}", file=sys.stderr)
         return 2 if isinstance(error, options.BadUsage) else 1
     except BrokenPipeError:
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Else Python complains when it flushes.
+        # Otherwise Python complains when it flushes at exit.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 1
     except KeyboardInterrupt:
         return 130
@@ -55,20 +56,20 @@ def run(program: str, usage: str, words: list[str], own: Mapping[str, Command]) 
 
 def _run(program: str, usage: str, words: list[str], own: Mapping[str, Command]) -> int:
     name, *arguments = words or ["help"]
-    known = sorted({*_MODULES, *own})
+    command_names = sorted({*_MODULES, *own})
     if name in ("help", "-h", "--help"):
         print(usage, "\nRun `COMMAND --help` to see a command's options.\n", sep="\n")
-        for each in known:
-            print(f"  {each:23}{(_find(each, own).__doc__ or ' ').splitlines()[0]}")
+        for command_name in command_names:
+            print(f"  {command_name:23}{(_find_command(command_name, own).__doc__ or ' ').splitlines()[0]}")
         return 0
-    if name not in known:
+    if name not in command_names:
         raise options.BadUsage(f"localjuju does not support `{program} {name}`: see `{program} help`")
-    command = _find(name, own)
+    command = _find_command(name, own)
     options.invocation.program, options.invocation.description = program, command.__doc__
     return command(arguments) or 0
 
 
-def _find(name: str, own: Mapping[str, Command]) -> Command:
+def _find_command(name: str, own: Mapping[str, Command]) -> Command:
     if name in own:
         return own[name]
     module = importlib.import_module(f"localjuju.juju_command.{_MODULES[name]}")

@@ -1,4 +1,4 @@
-"""Juju's commands for models: make and destroy them, choose one, and change its settings and spaces."""
+"""Juju's model commands: add, destroy and switch models, and manage their settings and spaces."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ def add_model(words: list[str]) -> None:
     parser.add_argument("--config", action="append", default=[], help="key=value")
     parser.add_argument("--no-switch", action="store_true")
     parser.accept("--credential", "--owner")
-    chosen = parser.parse_intermixed_args(words)
-    if chosen.controller != CONTROLLER_NAME:
-        raise ClientError(f"controller {chosen.controller} not found")
-    settings = options.pairs(chosen.config)
-    model = Models().add(chosen.name)
-    _set(model, settings, [])
-    if not chosen.no_switch:
-        options.switch_to(chosen.name)
-    print(f"Added '{chosen.name}' model on localjuju/default for user '{USER}'", file=sys.stderr)
+    args = parser.parse_intermixed_args(words)
+    if args.controller != CONTROLLER_NAME:
+        raise ClientError(f"controller {args.controller} not found")
+    settings = options.pairs(args.config)
+    model = Models().add(args.name)
+    _set_config(model, settings, [])
+    if not args.no_switch:
+        options.switch_to(args.name)
+    print(f"Added '{args.name}' model on localjuju/default for user '{USER}'", file=sys.stderr)
 
 
 def destroy_model(words: list[str]) -> None:
@@ -37,9 +37,9 @@ def destroy_model(words: list[str]) -> None:
     parser.add_argument("--no-prompt", action="store_true")
     parser.accept("--destroy-storage", "--release-storage", "--force", "--no-wait", value=False)
     parser.accept("-t", "--timeout")
-    chosen = parser.parse_intermixed_args(words)
-    _, name = options.choose(chosen.name)
-    if not chosen.no_prompt:
+    args = parser.parse_intermixed_args(words)
+    _, name = options.choose(args.name)
+    if not args.no_prompt:
         question = f"To continue, enter the name of the model to be destroyed: {name}\n"
         options.confirm(question, "model destruction", name)
     Models().remove(name)
@@ -52,23 +52,23 @@ def models(words: list[str]) -> None:
     parser = options.Parser("models", model=False, formats=("tabular", "json", "yaml"))
     parser.accept("-c", "--controller")
     parser.accept("--all", "--uuid", "--utc", value=False)
-    chosen = parser.parse_args(words)
+    args = parser.parse_args(words)
     current = options.current_model()
-    shape: dict[str, Any] = {"models": [_info(name) for name in Models().names()], "current-model": current}
+    shape: dict[str, Any] = {"models": [_model_info(name) for name in Models().names()], "current-model": current}
     text = "".join(f"{m['short-name']}{'*' * (m['short-name'] == current)}\n" for m in shape["models"])
-    options.show(shape, chosen.format, text)
+    options.show(shape, args.format, text)
 
 
 def show_model(words: list[str]) -> None:
     """Show a model."""
     parser = options.Parser("show-model", formats=("yaml", "json"))
     parser.add_argument("name", nargs="?", default="")
-    chosen = parser.parse_intermixed_args(words)
-    _, name = options.choose(chosen.name or chosen.model)
-    options.show({name: _info(name)}, chosen.format)
+    args = parser.parse_intermixed_args(words)
+    _, name = options.choose(args.name or args.model)
+    options.show({name: _model_info(name)}, args.format)
 
 
-def _info(name: str) -> dict[str, Any]:
+def _model_info(name: str) -> dict[str, Any]:
     client = Models().client(name)
     status = client.status()
     return {
@@ -95,9 +95,9 @@ def switch(words: list[str]) -> None:
     """Show or set the current model. Only the `juju` command remembers the choice."""
     parser = options.Parser("switch", model=False)
     parser.add_argument("name", nargs="?", default="")
-    chosen = parser.parse_args(words)
-    if chosen.name and chosen.name != CONTROLLER_NAME:
-        options.switch_to(options.choose(chosen.name)[1])
+    args = parser.parse_args(words)
+    if args.name and args.name != CONTROLLER_NAME:
+        options.switch_to(options.choose(args.name)[1])
     print(f"{CONTROLLER_NAME}:{USER}/{options.current_model()}")
 
 
@@ -106,42 +106,42 @@ def model_config(words: list[str]) -> None:
     parser = options.Parser("model-config", formats=("tabular", "json", "yaml"))
     parser.add_argument("settings", nargs="*", help="key=value to set, or one key to read")
     parser.add_argument("--reset", action="append", default=[], help="comma-separated keys")
-    chosen = parser.parse_intermixed_args(words)
-    client = options.client(chosen.model)
-    resets = options.listed(chosen.reset)
-    reads_one = len(chosen.settings) == 1 and "=" not in chosen.settings[0] and not resets
+    args = parser.parse_intermixed_args(words)
+    client = options.client(args.model)
+    resets = options.listed(args.reset)
+    reads_one = len(args.settings) == 1 and "=" not in args.settings[0] and not resets
     if not options.is_juju() and not reads_one:
-        options.show(client.call("model-config", changes=options.pairs(chosen.settings), reset=resets), chosen.format)
+        options.show(client.call("model-config", changes=options.pairs(args.settings), reset=resets), args.format)
         return
-    if (resets or chosen.settings) and not reads_one:
-        _set(client, options.pairs(chosen.settings), resets)
+    if (resets or args.settings) and not reads_one:
+        _set_config(client, options.pairs(args.settings), resets)
         return
     settings = client.call("model-config")
-    known = {key: v if isinstance(v, str) else options.as_duration(v) for key, v in settings.items()}
-    if chosen.settings:
-        (key,) = chosen.settings
-        if key not in known:
+    display_values = {key: v if isinstance(v, str) else options.as_duration(v) for key, v in settings.items()}
+    if args.settings:
+        (key,) = args.settings
+        if key not in display_values:
             raise ClientError(f'key "{key}" not found in "{client.status()["model"]["name"]}" model.')
-        print(known[key])
+        print(display_values[key])
         return
-    # Juju writes these keys in lower case in YAML, and in upper case in JSON.
-    value, source = ("Value", "Source") if chosen.format == "json" else ("value", "source")
-    shape = {key: {value: text, source: "model"} for key, text in known.items()}
-    options.show(shape, chosen.format, "".join(f"{key:36}{text}\n" for key, text in known.items()))
+    # Juju writes these keys in lowercase in YAML, and capitalizes them in JSON.
+    value, source = ("Value", "Source") if args.format == "json" else ("value", "source")
+    shape = {key: {value: text, source: "model"} for key, text in display_values.items()}
+    options.show(shape, args.format, "".join(f"{key:36}{text}\n" for key, text in display_values.items()))
 
 
-def _set(client: Any, settings: dict[str, str], reset: list[str]) -> None:
+def _set_config(client: Any, settings: dict[str, str], reset: list[str]) -> None:
     if settings or reset:
-        known = client.call("model-config", changes=settings, reset=reset, only_known=False)
+        new_settings = client.call("model-config", changes=settings, reset=reset, only_known=False)
         for key in settings:
-            if isinstance(known[key], str):  # The others are times in seconds.
+            if isinstance(new_settings[key], str):  # Supported settings are durations in seconds.
                 print(f'WARNING key "{key}" has no effect in localjuju', file=sys.stderr)
 
 
 def model_constraints(words: list[str]) -> None:
     """Show the model's constraints, which are always empty."""
-    chosen = options.Parser("model-constraints", formats=("constraints", "json", "yaml")).parse_args(words)
-    options.show({}, chosen.format, "\n")
+    args = options.Parser("model-constraints", formats=("constraints", "json", "yaml")).parse_args(words)
+    options.show({}, args.format, "\n")
 
 
 def set_model_constraints(words: list[str]) -> None:
@@ -153,11 +153,14 @@ def set_model_constraints(words: list[str]) -> None:
 
 def spaces(words: list[str]) -> None:
     """List the spaces and their subnets."""
-    chosen = options.Parser("spaces", formats=("tabular", "json", "yaml")).parse_args(words)
-    known = options.client(chosen.model).call("spaces")
-    shape = [{"id": str(i), "name": name, "subnets": {s: {} for s in known[name]}} for i, name in enumerate(known)]
-    text = "".join(f"{name:20}{' '.join(subnets)}\n" for name, subnets in known.items())
-    options.show({"spaces": shape}, chosen.format, text)
+    args = options.Parser("spaces", formats=("tabular", "json", "yaml")).parse_args(words)
+    subnets_by_space = options.client(args.model).call("spaces")
+    shape = [
+        {"id": str(i), "name": name, "subnets": {s: {} for s in subnets_by_space[name]}}
+        for i, name in enumerate(subnets_by_space)
+    ]
+    text = "".join(f"{name:20}{' '.join(subnets)}\n" for name, subnets in subnets_by_space.items())
+    options.show({"spaces": shape}, args.format, text)
 
 
 def add_space(words: list[str]) -> None:
@@ -165,7 +168,7 @@ def add_space(words: list[str]) -> None:
     parser = options.Parser("add-space")
     parser.add_argument("name")
     parser.add_argument("subnet", nargs="+")
-    chosen = parser.parse_intermixed_args(words)
-    client = options.client(chosen.model)
-    for subnet in chosen.subnet:
-        client.call("add-space", name=chosen.name, cidr=subnet)
+    args = parser.parse_intermixed_args(words)
+    client = options.client(args.model)
+    for subnet in args.subnet:
+        client.call("add-space", name=args.name, cidr=subnet)

@@ -16,12 +16,12 @@ from localjuju.models import CONTROLLER, CONTROLLER_NAME, USER, Models
 
 
 class BadUsage(Exception):
-    """The words on the command line are not what the command takes. The text says why."""
+    """The command's arguments are invalid. The message explains why."""
 
 
 @dataclass
 class _Invocation:
-    """The program that runs, and the help text of its command. `dispatch.run` sets both."""
+    """The name of the running program and the command's help text. `dispatch.run` sets both."""
 
     program: str = "juju"
     description: str | None = None
@@ -31,14 +31,14 @@ invocation = _Invocation()
 
 
 def is_juju() -> bool:
-    """Return whether the program is `juju`, which imitates Juju's client exactly.
+    """Return whether the running program is `juju`, which imitates Juju's client exactly.
 
-    The program `localjuju` differs in these ways:
+    The `localjuju` program differs in these ways:
 
     - It uses the model in its home unless `--model` is given, and ignores JUJU_MODEL and JUJU_DATA.
-    - `deploy` starts a run if there is none, and any word is a path, not a name on Charmhub.
+    - `deploy` starts a run if there is none, and always treats the charm as a path, never as a Charmhub name.
     - It removes units, machines and applications without asking.
-    - `run` types the parameters by actions.yaml, prints the action's log, and fails unless the action completes.
+    - `run` converts parameters to the types in actions.yaml, prints the log, and fails unless the action completes.
     - `model-config` prints plain seconds, and refuses settings that have no effect.
     - `debug-log` leaves out TRACE, and `--format text` is accepted everywhere.
     """
@@ -46,7 +46,7 @@ def is_juju() -> bool:
 
 
 class Parser(argparse.ArgumentParser):
-    """Takes options anywhere between the other words, as Juju does."""
+    """The argument parser for one command. As in Juju, options may be mixed with positional arguments."""
 
     def __init__(self, command: str, *, model: bool = True, formats: Sequence[str] = ()) -> None:
         super().__init__(f"{invocation.program} {command}", description=invocation.description, allow_abbrev=False)
@@ -59,12 +59,12 @@ class Parser(argparse.ArgumentParser):
         raise BadUsage(message)
 
     def accept(self, *options: str, value: bool = True) -> None:
-        """Take options that change nothing here."""
+        """Accept options that have no effect in localjuju."""
         kind: dict[str, Any] = {"action": "append"} if value else {"action": "store_true"}
         self.add_argument(*options, help="ignored by localjuju", **kind)
 
     def refuse(self, *options: str, value: bool = True) -> None:
-        """Refuse options whose effect would be missed."""
+        """Reject unsupported options that would be misleading to ignore."""
         for option in options:
             self.add_argument(option, action=_Refuse, nargs=None if value else 0, help=argparse.SUPPRESS)
 
@@ -75,7 +75,7 @@ class _Refuse(argparse.Action):
 
 
 def choose(reference: str) -> tuple[Client, str]:
-    """Return the client and the name of the model that `--model` names, else JUJU_MODEL, else the current one."""
+    """Return a model's client and name. The model comes from `--model`, then JUJU_MODEL, then the current model."""
     if not reference and not is_juju():
         return Client(), CONTROLLER
     reference = reference or os.environ.get("JUJU_MODEL", "") or current_model()
@@ -91,12 +91,12 @@ def client(reference: str) -> Client:
 
 
 def forward(command: str, words: list[str], *names: str) -> Any:
-    """Run a command that takes one word for each name, and passes them to the daemon. Return the daemon's result."""
+    """Parse one positional argument per name, send them to the daemon as `command`, and return the result."""
     parser = Parser(command)
     for name in names:
         parser.add_argument(name)
-    chosen = vars(parser.parse_intermixed_args(words))
-    return client(chosen.pop("model")).call(command, **chosen)
+    params = vars(parser.parse_intermixed_args(words))
+    return client(params.pop("model")).call(command, **params)
 
 
 def replace_process(argv: list[str]) -> NoReturn:
@@ -110,29 +110,29 @@ def _models_file() -> Path | None:
 
 
 def current_model() -> str:
-    """Return the model that `juju switch` chose. Juju keeps it in a file, which its other clients read, too."""
+    """Return the model selected with `juju switch`. Juju stores it in a file that other clients also read."""
     file = _models_file()
     if file is None or not file.exists():
         return CONTROLLER
     import yaml
 
-    known = (yaml.safe_load(file.read_text()) or {}).get("controllers", {}).get(CONTROLLER_NAME, {})
-    return str(known.get("current-model") or CONTROLLER).removeprefix(f"{USER}/")
+    controller = (yaml.safe_load(file.read_text()) or {}).get("controllers", {}).get(CONTROLLER_NAME, {})
+    return str(controller.get("current-model") or CONTROLLER).removeprefix(f"{USER}/")
 
 
 def switch_to(model: str) -> None:
-    """Choose the current model. Without JUJU_DATA it is always the controller's own."""
+    """Set the current model. Without JUJU_DATA, the current model is always the controller model."""
     file = _models_file()
     if file is None:
         return
     import yaml
 
     content = (yaml.safe_load(file.read_text()) if file.exists() else None) or {}
-    known = content.setdefault("controllers", {}).setdefault(CONTROLLER_NAME, {"models": {}})
+    controller = content.setdefault("controllers", {}).setdefault(CONTROLLER_NAME, {"models": {}})
     if model == CONTROLLER:
-        known.pop("current-model", None)
+        controller.pop("current-model", None)
     else:
-        known["current-model"] = f"{USER}/{model}"
+        controller["current-model"] = f"{USER}/{model}"
     temporary = file.with_suffix(".new")
     temporary.write_text(yaml.safe_dump(content))
     temporary.rename(file)
@@ -140,22 +140,22 @@ def switch_to(model: str) -> None:
 
 def pairs(words: Sequence[str]) -> dict[str, str]:
     """Return words such as `key=value` as a map. Raises BadUsage."""
-    found = {}
+    values = {}
     for word in words:
         key, equals, value = word.partition("=")
         if not equals or not key:
             raise BadUsage(f'expected "key=value", got "{word}"')
-        found[key] = value
-    return found
+        values[key] = value
+    return values
 
 
 def listed(words: Sequence[str]) -> list[str]:
-    """Return the names in an option that may be repeated, and may separate several names by commas."""
+    """Flatten the values of a repeatable, comma-separated option into one list."""
     return [name for word in words for name in word.split(",") if name]
 
 
 def duration(text: str) -> float:
-    """Return the seconds of a duration such as `1m30s`. Raises BadUsage."""
+    """Convert a duration such as `1m30s` to seconds. Raises BadUsage."""
     from localjuju.systemd import unit_file
 
     try:
@@ -165,7 +165,7 @@ def duration(text: str) -> float:
 
 
 def as_duration(seconds: float) -> str:
-    """Return the seconds in the largest unit that fits: `10m` for 600."""
+    """Format seconds in the largest unit that divides them evenly, such as `10m` for 600."""
     for unit, size in (("h", 3600), ("m", 60)):
         if seconds and seconds % size == 0:
             return f"{seconds / size:g}{unit}"

@@ -29,6 +29,6 @@ def _parser(command: str) -> options.Parser:
 
 
 def _call(verb: str, parser: options.Parser, words: list[str]) -> None:
-    chosen = parser.parse_intermixed_args(words)
-    first, second = chosen.application
-    options.client(chosen.model).call(verb, first=first, second=second)
+    args = parser.parse_intermixed_args(words)
+    first, second = args.application
+    options.client(args.model).call(verb, first=first, second=second)

@@ -1,4 +1,4 @@
-"""Juju's commands that log in to a machine: for a shell, for a command beside the hooks, and for copies of files."""
+"""Juju's SSH commands: open a shell, run a command outside any hook, copy files and manage keys."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from localjuju.client import Client, ClientError
 from localjuju.juju_command import options
 from localjuju.state.ssh_keys import comment, fingerprint
 
-# The machine's shell reads the paths that `juju scp` gets. Each special character gets a backslash, except those of
-# patterns: `*`, `?`, `[` and `]`.
+# The remote shell interprets the paths given to `juju scp`, so escape every special character except the glob
+# characters `*`, `?`, `[` and `]`.
 _SPECIAL, _BACKSLASHED = re.compile(r"[^\w%+,./:=@*?\[\]-]"), r"\\\g<0>"
 _TARGET = re.compile(r"(?:([\w.-]+)@)?(\d+|[a-z][a-z0-9-]*/(?:\d+|leader))")
-# All commands run as root. On a machine without sudo, this one only drops its own options.
+# All commands run as root. If the machine has no sudo, this replacement drops sudo's options and runs the command.
 _SUDO = """type -P sudo >/dev/null || sudo() {
     while [[ $1 == -* ]]; do case $1 in -u | -g) shift 2 ;; *) shift ;; esac; done
     HOME=/root "$@"
@@ -36,14 +36,14 @@ def ssh(words: list[str]) -> None:
     parser = _parser("ssh")
     parser.add_argument("target")
     parser.accept("--pty", value=False)
-    chosen = parser.parse_args(words[: end + 1])
+    args = parser.parse_args(words[: end + 1])
     command = words[end + 1 :]
-    while command and command[0].startswith("-"):  # Those of OpenSSH. No SSH is needed here.
+    while command and command[0].startswith("-"):  # Skip OpenSSH's options, because SSH is not used.
         command = command[2 if command[0] in ("-i", "-o", "-p", "-l") else 1 :]
     shell = ["bash", "-c", f"{_SUDO}; {' '.join(command)}"] if command else ["bash", "-l"]
-    juju, home = options.client(chosen.model), _home(chosen.target)
+    juju, home = options.client(args.model), _home(args.target)
     _check_key(juju)
-    options.replace_process(juju.on_unit(_find(juju, chosen.target)[1], [f"HOME={home}", *shell], home))
+    options.replace_process(juju.on_unit(_resolve_target(juju, args.target)[1], [f"HOME={home}", *shell], home))
 
 
 def scp(words: list[str]) -> int:
@@ -51,13 +51,13 @@ def scp(words: list[str]) -> int:
     end = words.index("--") if "--" in words else len(words)
     parser = _parser("scp")
     parser.add_argument("paths", nargs="*")
-    chosen = parser.parse_intermixed_args(words[:end])
-    given = [*chosen.paths, *words[end + 1 :]]
-    if len(given) < 2:
+    args = parser.parse_intermixed_args(words[:end])
+    scp_args = [*args.paths, *words[end + 1 :]]
+    if len(scp_args) < 2:
         raise options.BadUsage("at least two arguments required")
-    juju, model = options.choose(chosen.model)
+    juju, model = options.choose(args.model)
     _check_key(juju)
-    paths = [_path(juju, word) for word in given]
+    paths = [_scp_argument(juju, word) for word in scp_args]
     with tempfile.TemporaryDirectory(prefix="localjuju-") as folder:
         program = Path(folder) / "ssh"
         program.write_text(_SSH.format(python=sys.executable))
@@ -74,29 +74,29 @@ def add_ssh_key(words: list[str]) -> None:
     """Add public keys to the model."""
     parser = options.Parser("add-ssh-key")
     parser.add_argument("key", nargs="+", help="the text of a public key")
-    chosen = parser.parse_intermixed_args(words)
-    options.client(chosen.model).call("ssh-keys", add=chosen.key)
+    args = parser.parse_intermixed_args(words)
+    options.client(args.model).call("ssh-keys", add=args.key)
 
 
 def remove_ssh_key(words: list[str]) -> None:
     """Remove public keys from the model."""
     parser = options.Parser("remove-ssh-key")
     parser.add_argument("key", nargs="+", help="a fingerprint or a comment")
-    chosen = parser.parse_intermixed_args(words)
-    options.client(chosen.model).call("ssh-keys", remove=chosen.key)
+    args = parser.parse_intermixed_args(words)
+    options.client(args.model).call("ssh-keys", remove=args.key)
 
 
 def ssh_keys(words: list[str]) -> None:
     """List the model's public keys."""
     parser = options.Parser("ssh-keys")
     parser.add_argument("--full", action="store_true")
-    chosen = parser.parse_args(words)
-    for key in options.client(chosen.model).call("ssh-keys"):
-        print(key if chosen.full else f"{fingerprint(key)} ({comment(key)})")
+    args = parser.parse_args(words)
+    for key in options.client(args.model).call("ssh-keys"):
+        print(key if args.full else f"{fingerprint(key)} ({comment(key)})")
 
 
 def _check_key(juju: Client) -> None:
-    """Raise ClientError if the model needs a key and has none. Any key will do, because no SSH is spoken here."""
+    """Raise ClientError if the model requires a key and has none. Any key will do, because SSH is not used."""
     if juju.juju().needs_ssh_key and not juju.call("ssh-keys"):
         raise ClientError("Permission denied (publickey). Add your public key to the model with `juju add-ssh-key`")
 
@@ -114,20 +114,20 @@ def _home(target: str) -> str:
     return "/root" if user == "root" else f"/home/{user}"
 
 
-def _find(juju: Client, target: str) -> tuple[str, str]:
-    """Return the machine and the unit that `0`, `app/0` or `app/leader` means. Raises ClientError."""
+def _resolve_target(juju: Client, target: str) -> tuple[str, str]:
+    """Resolve `0`, `app/0` or `app/leader` to a machine and a unit. Raises ClientError."""
     name = target.rpartition("@")[2]
     for app, shape in juju.status()["applications"].items():
-        for unit, its in shape["units"].items():
-            if name in (its["machine"], unit) or (name == f"{app}/leader" and its.get("leader")):
-                return its["machine"], unit
+        for unit, unit_status in shape["units"].items():
+            if name in (unit_status["machine"], unit) or (name == f"{app}/leader" and unit_status.get("leader")):
+                return unit_status["machine"], unit
     raise ClientError(f"{name} not found: a target is a unit or a machine")
 
 
-def _path(juju: Client, word: str) -> str:
-    """Return a path or option as scp takes it. `app/0:x` needs the machine's number: scp would read it as a file."""
+def _scp_argument(juju: Client, word: str) -> str:
+    """Convert an argument for scp. `app/0:x` becomes `MACHINE:x`, or scp would take it for a local file."""
     target, colon, path = word.partition(":")
     if not colon or word.startswith("-"):
         return word
-    place = str(PurePosixPath(_home(target), path.removeprefix("~/")))
-    return f"{_find(juju, target)[0]}:{_SPECIAL.sub(_BACKSLASHED, place)}"
+    remote_path = str(PurePosixPath(_home(target), path.removeprefix("~/")))
+    return f"{_resolve_target(juju, target)[0]}:{_SPECIAL.sub(_BACKSLASHED, remote_path)}"

@@ -14,7 +14,7 @@ from localjuju.client import Client, ClientError
 from localjuju.juju_command import options
 
 _RUN_SECONDS, _EXEC_SECONDS = 60.0, 300.0
-_MORE_SECONDS = 10.0  # The answer comes some time after the daemon has stopped waiting.
+_RESPONSE_MARGIN_SECONDS = 10.0  # The response arrives shortly after the daemon's own timeout.
 _Tasks = dict[str, dict[str, Any]]  # By unit.
 
 
@@ -24,22 +24,22 @@ def run(words: list[str]) -> int:
     parser.add_argument("words", nargs="+", metavar="UNIT… ACTION [key=value…]")
     parser.add_argument("--params", default="", help="a YAML file")
     parser.add_argument("--string-args", action="store_true", help="do not parse the values as YAML")
-    chosen = parser.parse_intermixed_args(words)
-    units = [word for word in chosen.words if "/" in word.partition("=")[0]]
-    action, *pairs = chosen.words[len(units) :] or [""]
+    args = parser.parse_intermixed_args(words)
+    units = [word for word in args.words if "/" in word.partition("=")[0]]
+    action, *pairs = args.words[len(units) :] or [""]
     if not units or not action:
         raise options.BadUsage("no unit specified" if not units else "no action specified")
-    typed = options.is_juju() or bool(chosen.params) or chosen.string_args
-    params = _params(chosen.params, pairs, as_text=chosen.string_args) if typed else options.pairs(pairs)
-    wait = options.duration(chosen.wait) if chosen.wait else _RUN_SECONDS
+    typed = options.is_juju() or bool(args.params) or args.string_args
+    params = _params(args.params, pairs, as_text=args.string_args) if typed else options.pairs(pairs)
+    wait = options.duration(args.wait) if args.wait else _RUN_SECONDS
 
-    def ask(juju: Client, unit: str) -> dict[str, Any]:
-        asked = {"unit": unit, "action": action, "params": params, "typed": typed, "wait_seconds": wait}
-        result: dict[str, Any] = juju.call("run", deadline_seconds=wait + _MORE_SECONDS, **asked)
+    def run_task(juju: Client, unit: str) -> dict[str, Any]:
+        request = {"unit": unit, "action": action, "params": params, "typed": typed, "wait_seconds": wait}
+        result: dict[str, Any] = juju.call("run", deadline_seconds=wait + _RESPONSE_MARGIN_SECONDS, **request)
         return result
 
     report = _report_as_juju if options.is_juju() else _report_strictly
-    return report(*_ask_all(options.client(chosen.model), units, ask), chosen.format)
+    return report(*_run_on_units(options.client(args.model), units, run_task), args.format)
 
 
 def _params(file: str, pairs: list[str], *, as_text: bool) -> dict[str, Any]:
@@ -69,32 +69,32 @@ def exec(words: list[str]) -> int:  # noqa: A001 - Juju's name for it.
     parser.add_argument("--all", action="store_true")
     parser.accept("--parallel", value=False)
     parser.accept("--execution-group")
-    # argparse would look for options behind `--`, too.
+    # argparse would also look for options after `--`.
     end = words.index("--") if "--" in words else len(words)
-    chosen = parser.parse_intermixed_args(words[:end])
-    command = [*chosen.command, *words[end + 1 :]]
+    args = parser.parse_intermixed_args(words[:end])
+    command = [*args.command, *words[end + 1 :]]
     if not command:
         raise options.BadUsage("no commands specified")
-    juju = options.client(chosen.model)
-    units = [unit for unit in chosen.unit.split(",") if unit]
-    if chosen.app or chosen.machine or chosen.all:
+    juju = options.client(args.model)
+    units = [unit for unit in args.unit.split(",") if unit]
+    if args.app or args.machine or args.all:
         for name, app in juju.status()["applications"].items():
             for unit, shape in app["units"].items():
-                if chosen.all or name in chosen.app.split(",") or shape["machine"] in chosen.machine.split(","):
+                if args.all or name in args.app.split(",") or shape["machine"] in args.machine.split(","):
                     units.append(unit)
     elif not units:
         raise options.BadUsage("You must specify a target, either through --all, --machine, --application or --unit")
-    # One word may hold a whole command line. Several are taken as they are.
+    # A single argument may be a whole command line. Multiple arguments are quoted.
     line = command[0] if len(command) == 1 else shlex.join(command)
-    wait = options.duration(chosen.wait) if chosen.wait else _EXEC_SECONDS
+    wait = options.duration(args.wait) if args.wait else _EXEC_SECONDS
 
-    def ask(juju: Client, unit: str) -> dict[str, Any]:
+    def run_task(juju: Client, unit: str) -> dict[str, Any]:
         result: dict[str, Any] = juju.call(
-            "exec", deadline_seconds=wait + _MORE_SECONDS, unit=unit, command=line, wait_seconds=wait
+            "exec", deadline_seconds=wait + _RESPONSE_MARGIN_SECONDS, unit=unit, command=line, wait_seconds=wait
         )
         return result
 
-    return _report_as_juju(*_ask_all(juju, units, ask), chosen.format)
+    return _report_as_juju(*_run_on_units(juju, units, run_task), args.format)
 
 
 def _parser(command: str) -> options.Parser:
@@ -106,20 +106,22 @@ def _parser(command: str) -> options.Parser:
     return parser
 
 
-def _ask_all(juju: Client, units: list[str], ask: Callable[[Client, str], _Tasks]) -> tuple[_Tasks, list[str]]:
-    """Ask all units at once. Return their tasks, and the daemon's reasons for those that it refused."""
+def _run_on_units(
+    juju: Client, units: list[str], run_task: Callable[[Client, str], _Tasks]
+) -> tuple[_Tasks, list[str]]:
+    """Run the task on all units concurrently. Return the results, and the errors for units that were rejected."""
     tasks: _Tasks = {}
-    refused = []
+    errors = []
     with concurrent.futures.ThreadPoolExecutor(len(units) or 1) as pool:
-        for future in [pool.submit(ask, juju, unit) for unit in units]:
+        for future in [pool.submit(run_task, juju, unit) for unit in units]:
             try:
                 tasks.update(future.result())
             except ClientError as error:
-                refused.append(str(error))
-    return tasks, refused
+                errors.append(str(error))
+    return tasks, errors
 
 
-def _report_strictly(tasks: _Tasks, refused: list[str], form: str) -> int:
+def _report_strictly(tasks: _Tasks, errors: list[str], form: str) -> int:
     """Print the tasks with their logs. Raises ClientError unless all of them have completed."""
     import yaml
 
@@ -130,24 +132,26 @@ def _report_strictly(tasks: _Tasks, refused: list[str], form: str) -> int:
     if tasks:
         options.show(tasks, form, text)
     failed = [task for task in tasks.values() if task["status"] != "completed"]
-    if problems := refused + [f"Action id {task['id']} failed: {task.get('message', '')}" for task in failed]:
+    if problems := errors + [f"Action id {task['id']} failed: {task.get('message', '')}" for task in failed]:
         raise ClientError("\n".join(problems))
     return 0
 
 
-def _report_as_juju(tasks: _Tasks, refused: list[str], form: str) -> int:
+def _report_as_juju(tasks: _Tasks, errors: list[str], form: str) -> int:
     """Print the tasks, and return the exit status. As in Juju, only a timeout or a task's exit status is a failure."""
-    if refused:
+    if errors:
         print(
             "Operation failed to schedule any tasks:" if not tasks else "Some actions could not be scheduled:",
             file=sys.stderr,
         )
-        print(*refused, sep="\n", file=sys.stderr)
-    if late := [unit for unit, task in tasks.items() if task["status"] == "running"]:
-        raise ClientError(f"timed out waiting for results from: {', '.join(f'unit {unit}' for unit in late)}")
+        print(*errors, sep="\n", file=sys.stderr)
+    if unfinished_units := [unit for unit, task in tasks.items() if task["status"] == "running"]:
+        raise ClientError(
+            f"timed out waiting for results from: {', '.join(f'unit {unit}' for unit in unfinished_units)}"
+        )
     for task in tasks.values():
-        clock = [time.strftime("%Y-%m-%d %H:%M:%S +0000 UTC", time.gmtime(when)) for when in task.pop("log-times")]
-        task["log"] = [f"{when} {text}" for when, text in zip(clock, task["log"], strict=True)]
+        timestamps = [time.strftime("%Y-%m-%d %H:%M:%S +0000 UTC", time.gmtime(when)) for when in task.pop("log-times")]
+        task["log"] = [f"{when} {text}" for when, text in zip(timestamps, task["log"], strict=True)]
     if tasks:
         options.show(tasks, form, _text(tasks))
     failed = [task for task in tasks.values() if task["results"].get("return-code", 0)]
@@ -164,11 +168,11 @@ def _text(tasks: _Tasks) -> str:
     parts = []
     for unit, task in tasks.items():
         results = dict(task["results"])
-        printed = [results.pop(key, "") for key in ("stdout", "stderr")]
+        output = [results.pop(key, "") for key in ("stdout", "stderr")]
         results.pop("return-code", None)
         parts.append(f"{unit}:\n" if len(tasks) > 1 else "")
         if task["status"] == "failed":
             parts.append(f"Action id {task['id']} failed: {task['message']}\n")
         parts.append(yaml.safe_dump(results, sort_keys=False, allow_unicode=True) if results else "")
-        parts += printed
+        parts += output
     return "".join(parts)

@@ -1,4 +1,4 @@
-"""Juju's commands that change nothing: status, show-unit and debug-log."""
+"""Juju's read-only commands: status, show-unit and debug-log."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ def status(words: list[str]) -> None:
     parser.add_argument("selector", nargs="*", help="applications or units")
     for option in ("--color", "--no-color", "--utc", "--relations", "--storage", "--integrations"):
         parser.accept(option, value=False)
-    chosen = parser.parse_intermixed_args(words)
-    shape = options.client(chosen.model).status()
-    if chosen.selector:
-        wanted = {name.partition("/")[0] for name in chosen.selector}
-        shape["applications"] = {name: app for name, app in shape["applications"].items() if name in wanted}
+    args = parser.parse_intermixed_args(words)
+    shape = options.client(args.model).status()
+    if args.selector:
+        app_names = {name.partition("/")[0] for name in args.selector}
+        shape["applications"] = {name: app for name, app in shape["applications"].items() if name in app_names}
         machines = {unit["machine"] for app in shape["applications"].values() for unit in app["units"].values()}
         shape["machines"] = {number: m for number, m in shape["machines"].items() if number in machines}
-    if chosen.format in ("tabular", "text"):
+    if args.format in ("tabular", "text"):
         from localjuju.server import view
 
         options.show(shape, "text", view.text(shape))
     else:
-        options.show(shape, chosen.format)
+        options.show(shape, args.format)
 
 
 def show_unit(words: list[str]) -> None:
@@ -34,10 +34,11 @@ def show_unit(words: list[str]) -> None:
     parser = options.Parser("show-unit", formats=("yaml", "json"))
     parser.add_argument("unit", nargs="+")
     parser.refuse("--endpoint", "--related-unit")
-    chosen = parser.parse_intermixed_args(words)
-    juju = options.client(chosen.model)
+    args = parser.parse_intermixed_args(words)
+    juju = options.client(args.model)
     options.show(
-        {name: one for unit in chosen.unit for name, one in juju.call("show-unit", unit=unit).items()}, chosen.format
+        {name: details for unit in args.unit for name, details in juju.call("show-unit", unit=unit).items()},
+        args.format,
     )
 
 
@@ -52,19 +53,19 @@ def debug_log(words: list[str]) -> None:
     parser.add_argument("--tail", action="store_true", help="keep printing new log lines")
     for option in ("--replay", "--no-tail", "--color", "--utc", "--date", "--ms"):
         parser.accept(option, value=False)
-    chosen = parser.parse_args(words)
-    juju = options.client(chosen.model)
-    last = _lines(juju, 0, chosen.include, chosen.level, chosen.limit)
-    while chosen.tail:
+    args = parser.parse_args(words)
+    juju = options.client(args.model)
+    last = _print_log(juju, 0, args.include, args.level, args.limit)
+    while args.tail:
         time.sleep(0.3)
-        last = _lines(juju, last, chosen.include, chosen.level, 0)
+        last = _print_log(juju, last, args.include, args.level, 0)
 
 
-def _lines(juju: Client, since: int, unit: str, level: str, limit: int) -> int:
+def _print_log(juju: Client, since: int, unit: str, level: str, limit: int) -> int:
     unit = unit.removeprefix("unit-")
     unit = unit if "/" in unit else "/".join(unit.rsplit("-", 1))  # Juju takes unit-app-0 as well as app/0.
-    answer = juju.call("debug-log", since=since, unit=unit, level=level, limit=limit)
-    for line in answer["lines"]:
+    response = juju.call("debug-log", since=since, unit=unit, level=level, limit=limit)
+    for line in response["lines"]:
         print(line, flush=True)
-    number: int = answer["last"]
+    number: int = response["last"]
     return number

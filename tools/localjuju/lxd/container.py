@@ -23,73 +23,73 @@ _UNITS = "/etc/systemd/system"
 
 
 class Container(Host):
-    """Its /var/lib/juju is the disk that other hosts have there. Everything else is in the container's own root."""
+    """A host in an LXD container. Only /var/lib/juju is on the host's disk; the rest is in the container's root."""
 
     systemctl_inside = "/usr/bin/systemctl"
 
     def __init__(self, home: homes.Home, machine: int, unit: str, net: network.Network, server: Server) -> None:
         super().__init__(home, machine, unit, net)
         self._server = server
-        self._made = False
+        self._created = False
 
     async def boot(self) -> None:
-        """Start the container, and return when its services run. Raises HostFailed."""
+        """Start the container and wait until its services are running. Raises HostFailed."""
         try:
             async with asyncio.timeout(_BOOT_SECONDS):
-                if not self._made:
-                    await self._make()
+                if not self._created:
+                    await self._create()
                 self.pid = await self._start()
                 await self._net.connect(self.machine, self.pid)
                 while True:
                     _, state = await self.systemctl("is-system-running", "--wait")
-                    if state in ("running", "degraded"):  # The second if a service has failed: the charm's concern.
+                    if state in ("running", "degraded"):  # "degraded" means a failed service: the charm's concern.
                         break
                     await asyncio.sleep(_POLL_SECONDS)
         except (TimeoutError, HostFailed, network.NetworkFailed) as error:
             await self.kill()
             raise HostFailed(f"host of {self.unit} did not boot: {str(error) or 'timed out'}") from None
 
-    async def _make(self) -> None:
+    async def _create(self) -> None:
         await self._server.lxc("init", IMAGE, self.hostname)
         # A charm from a source tree runs with the packages of our own environment.
         shared = {"juju": (self.disk / "var/lib/juju", "/var/lib/juju"), "packages": (sys.prefix, sys.prefix)}
         for name, (source, path) in shared.items():
-            where = (f"source={source}", f"path={path}", f"readonly={str(name != 'juju').lower()}")
-            await self._server.lxc("config", "device", "add", self.hostname, name, "disk", *where)
-        self._made = True
+            device_options = (f"source={source}", f"path={path}", f"readonly={str(name != 'juju').lower()}")
+            await self._server.lxc("config", "device", "add", self.hostname, name, "disk", *device_options)
+        self._created = True
 
     async def _start(self) -> int:
-        """Return the first process of the running container. After a reboot from inside, LXD has started it itself."""
+        """Start the container and return its init pid. After a reboot from inside, LXD restarts it automatically."""
         while True:
             state = json.loads(await self._server.lxc("query", f"/1.0/instances/{self.hostname}/state"))
             if state["status"] == "Running" and state["pid"]:
                 return int(state["pid"])
-            with contextlib.suppress(HostFailed):  # It is still busy with the end of the last boot.
+            with contextlib.suppress(HostFailed):  # LXD is still cleaning up after the previous boot.
                 await self._server.lxc("start", self.hostname)
             await asyncio.sleep(_POLL_SECONDS)
 
     async def wait_down(self) -> None:
         if self.pid:
             with contextlib.suppress(ProcessLookupError):
-                await _ended(self.pid)
+                await _wait_for_exit(self.pid)
 
     async def kill(self) -> None:
         if self.pid:
             with contextlib.suppress(ProcessLookupError):
-                ended = asyncio.ensure_future(_ended(self.pid))
+                exited = asyncio.ensure_future(_wait_for_exit(self.pid))
                 os.kill(self.pid, signal.SIGKILL)
-                await ended
+                await exited
         self.pid = 0
 
     async def discard(self) -> None:
         await self.kill()
-        with contextlib.suppress(TimeoutError):  # What is left then goes with the run.
+        with contextlib.suppress(TimeoutError):  # Anything left over is removed with the run.
             async with asyncio.timeout(_BOOT_SECONDS):
-                while self._made:
+                while self._created:
                     try:
                         await self._server.lxc("delete", "--force", self.hostname)
-                        self._made = False
-                    except HostFailed:  # It is still busy with the end of the container.
+                        self._created = False
+                    except HostFailed:  # LXD is still stopping the container.
                         await asyncio.sleep(_POLL_SECONDS)
         await super().discard()
 
@@ -105,7 +105,7 @@ class Container(Host):
         return [name for line in out.splitlines() if (name := line.split()[0]) in installed]
 
     async def freeze(self) -> list[str]:
-        """Stop all processes of the machine until thaw(), and return its name."""
+        """Suspend the whole container until thaw(), and return its name."""
         await self._server.lxc("pause", self.hostname)
         return [self.hostname]
 
@@ -114,14 +114,14 @@ class Container(Host):
         return [self.hostname]
 
 
-async def _ended(pid: int) -> None:
-    """Return when the process has ended. Raises ProcessLookupError if it is gone already."""
+async def _wait_for_exit(pid: int) -> None:
+    """Wait for a process to exit. Raises ProcessLookupError if it is already gone."""
     loop = asyncio.get_running_loop()
     descriptor = namespaces.pidfd_open(pid)
-    ended = asyncio.Event()
-    loop.add_reader(descriptor, ended.set)
+    exited = asyncio.Event()
+    loop.add_reader(descriptor, exited.set)
     try:
-        await ended.wait()
+        await exited.wait()
     finally:
         loop.remove_reader(descriptor)
         os.close(descriptor)

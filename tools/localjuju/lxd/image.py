@@ -1,6 +1,6 @@
-"""Makes the image of the containers: the machine's Debian or Ubuntu with systemd and Python, and nothing of a charm.
+"""Builds the container image: the machine's Debian or Ubuntu release with systemd and Python, but no charm.
 
-It is made once for each recipe, in a minute, and kept in the user's cache.
+A build takes about a minute. The result is kept in the user's cache, keyed by the recipe.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ _PROGRAMS = ("lxd", "lxc", "mmdebstrap", "mksquashfs")
 _PACKAGES = "systemd,systemd-sysv,dbus,iproute2,python3,perl-base,ca-certificates,sudo,procps,openssh-client"
 _NOT_INSTALLED = ("/usr/share/man/*", "/usr/share/doc/*", "/usr/share/locale/*")
 
-# localjuju connects the network from outside. No service may start before, as on a machine that has its cards.
-_CARD = """[Unit]
+# localjuju connects the network from outside. As on a real machine, no service may start before the interface exists.
+_WAIT_FOR_NETWORK_UNIT = """[Unit]
 Description=Wait for the network card
 DefaultDependencies=no
 Before=sysinit.target
@@ -28,7 +28,7 @@ ExecStart=/bin/sh -c 'until ip address show dev eth0 scope global | grep -q inet
 """
 _CUSTOMIZE = f"""set -e
 cat > "$1/etc/systemd/system/card.service" <<'UNIT'
-{_CARD}UNIT
+{_WAIT_FOR_NETWORK_UNIT}UNIT
 mkdir -p "$1/etc/systemd/system/sysinit.target.wants"
 ln -s ../card.service "$1/etc/systemd/system/sysinit.target.wants/card.service"
 ln -s /dev/null "$1/etc/systemd/system/systemd-binfmt.service"
@@ -42,11 +42,11 @@ rm -rf "$1"/var/cache/apt/* "$1"/var/lib/apt/lists/*
 
 
 class NoImage(Exception):
-    """The image cannot be made. The text says why."""
+    """The image cannot be built. The message explains why."""
 
 
 def ensure() -> Path:
-    """Return the folder with `meta.tar` and `root.squashfs`. Make them if they are not there. Raises NoImage."""
+    """Return the directory with `meta.tar` and `root.squashfs`, building them if necessary. Raises NoImage."""
     if missing := [name for name in _PROGRAMS if shutil.which(name) is None]:
         packages = "lxd lxd-client mmdebstrap squashfs-tools"
         raise NoImage(
@@ -59,19 +59,19 @@ def ensure() -> Path:
     if not folder.exists():
         cache.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=cache) as work:
-            made = Path(work) / "image"
-            made.mkdir()
-            _make(release, made)
+            build_dir = Path(work) / "image"
+            build_dir.mkdir()
+            _build(release, build_dir)
             if not folder.exists():  # Another run may have been faster.
-                made.rename(folder)
+                build_dir.rename(folder)
     return folder
 
 
-def _make(release: str, folder: Path) -> None:
+def _build(release: str, folder: Path) -> None:
     tar, tree = folder / "root.tar", folder / "root"
     command = ["mmdebstrap", "--quiet", "--variant=minbase", f"--include={_PACKAGES}"]
     command += [f"--dpkgopt=path-exclude={pattern}" for pattern in _NOT_INSTALLED]
-    # Without a source, mmdebstrap takes those of the machine.
+    # No mirror is specified, so mmdebstrap uses the machine's package sources.
     _run([*command, f"--customize-hook={_CUSTOMIZE}", release, str(tar)])
     tree.mkdir()
     _run(["tar", "-xf", str(tar), "-C", str(tree)])
@@ -79,13 +79,15 @@ def _make(release: str, folder: Path) -> None:
     _run([*squash, "-noappend", "-quiet", "-no-progress"])
     shutil.rmtree(tree)
     tar.unlink()
-    described = folder / "metadata.yaml"
-    described.write_text(f"architecture: {platform.machine()}\ncreation_date: 1\nproperties: {{release: {release}}}\n")
-    _run(["tar", "-cf", str(folder / "meta.tar"), "-C", str(folder), described.name])
-    described.unlink()
+    metadata_file = folder / "metadata.yaml"
+    metadata_file.write_text(
+        f"architecture: {platform.machine()}\ncreation_date: 1\nproperties: {{release: {release}}}\n"
+    )
+    _run(["tar", "-cf", str(folder / "meta.tar"), "-C", str(folder), metadata_file.name])
+    metadata_file.unlink()
 
 
 def _run(command: list[str]) -> None:
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise NoImage(f"{command[0]} failed: {(done.stderr or done.stdout).strip()[-500:]}")
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    if result.returncode:
+        raise NoImage(f"{command[0]} failed: {(result.stderr or result.stdout).strip()[-500:]}")

@@ -1,7 +1,7 @@
-"""Runs LXD for one run of localjuju, in the run's namespaces. All that it makes ends with them or is in the home.
+"""Runs LXD inside a run's namespaces. Everything that LXD creates is either in those namespaces or in the home.
 
-LXD wants the modern control groups, and a /sys of its own. So it runs in a mount namespace of its own, and in a group
-that it may divide. `python -m localjuju.lxd.server` prepares both, and becomes LXD.
+LXD needs cgroup v2 and its own /sys, so it runs in a separate mount namespace and in a control group that it can
+subdivide. `python -m localjuju.lxd.server` prepares both, and then execs LXD.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _START_SECONDS = 60.0
 
 
 class Server:
-    """Starts LXD when the first container is wanted."""
+    """The run's LXD daemon, started on first use."""
 
     def __init__(self, home: homes.Home, image: Path) -> None:
         self._home = home
@@ -37,7 +37,7 @@ class Server:
         self._starting = asyncio.Lock()
 
     async def lxc(self, *arguments: str, stdin: str = "", timeout_seconds: float = 60.0) -> str:
-        """Run one command of LXD's client, and return its output. Raises HostFailed."""
+        """Run an `lxc` command and return its output. Raises HostFailed."""
         async with self._starting:
             if self._process is None:
                 await self._start()
@@ -75,7 +75,7 @@ class Server:
 
 
 def environment(home: homes.Home) -> dict[str, str]:
-    """Return what LXD and its client need to know. The client keeps its own settings in the home, too."""
+    """Return the environment for LXD and its client. The client's settings are also kept in the home."""
     return {"LXD_DIR": str(home.lxd), "LXD_CONF": str(home.lxd / "client"), "HOME": str(home.lxd)}
 
 
@@ -90,7 +90,7 @@ def main(home: homes.Home) -> None:
         Path(folder).mkdir()
     namespaces.mount("sys", "/sys", "sysfs")
     namespaces.mount("none", "/sys/fs/cgroup", "cgroup2")
-    # A group that is divided may hold no processes itself. LXD starts from the group of process 1, so that comes along.
+    # A group with subgroups cannot contain processes. LXD starts from the group of pid 1, so move that process too.
     inner = Path("/sys/fs/cgroup/lxd")
     inner.mkdir()
     for process in (os.getpid(), 1):

@@ -1,4 +1,4 @@
-"""The facades for applications, their units and the machines below them."""
+"""The facades for applications, their units and their machines."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ from localjuju.client import ClientError
 from localjuju.model_api import facade, shapes
 from localjuju.model_api.facade import APIError, Caller, Facade, Params
 
-# A deployment that asks for one of these would get something else.
-_NOT_OFFERED = ("storage", "attach-storage", "resources", "devices")
+# These are rejected, because ignoring them would deploy something other than what was requested.
+_UNSUPPORTED = ("storage", "attach-storage", "resources", "devices")
 
 
 async def deploy(caller: Caller, params: Params) -> dict[str, Any]:
-    async def one(app: Any) -> None:
+    async def deploy_application(app: Any) -> None:
         _refuse_placement(app.get("placement"))
-        for key in _NOT_OFFERED:
+        for key in _UNSUPPORTED:
             if app.get(key):
                 raise APIError(f"localjuju does not support {key}", facade.NOT_IMPLEMENTED)
         name = app["application"]
         config = (yaml.safe_load(app.get("config-yaml") or "") or {}).get(name) or {}
-        # `trust` gives access to the cloud's credentials. There are none.
+        # `trust` grants access to cloud credentials, which localjuju does not have.
         options = {key: _text(value) for key, value in config.items() if key != "trust"}
         await caller.model.ask(
             "deploy",
@@ -34,7 +34,7 @@ async def deploy(caller: Caller, params: Params) -> dict[str, Any]:
             config=options,
         )
 
-    return {"results": await facade.for_each(params.get("applications"), one)}
+    return {"results": await facade.for_each(params.get("applications"), deploy_application)}
 
 
 async def set_charm(caller: Caller, params: Params) -> dict[str, Any]:
@@ -54,36 +54,40 @@ async def add_units(caller: Caller, params: Params) -> dict[str, Any]:
 
 
 async def destroy_units(caller: Caller, params: Params) -> dict[str, Any]:
-    # In one call, so that units that are removed by force do not see each other leave.
+    # Use a single call, so that forcibly removed units do not see each other depart.
     names = [facade.untag(unit["unit-tag"], "unit") for unit in params["units"]]
     await caller.model.ask("remove-unit", units=names, force=any(unit.get("force") for unit in params["units"]))
     return {"results": [{"info": {}} for _ in names]}
 
 
 async def destroy_applications(caller: Caller, params: Params) -> dict[str, Any]:
-    async def one(app: Any) -> dict[str, Any]:
+    async def destroy_application(app: Any) -> dict[str, Any]:
         name = facade.untag(app["application-tag"], "application")
         removed = await caller.model.ask("remove-application", app=name, force=bool(app.get("force")))
         return {"info": {"destroyed-units": [{"tag": _unit_tag(unit)} for unit in removed["units"]]}}
 
-    return {"results": await facade.for_each(params.get("applications"), one)}
+    return {"results": await facade.for_each(params.get("applications"), destroy_application)}
 
 
 async def destroy_machines(caller: Caller, params: Params) -> dict[str, Any]:
-    """Remove the unit of each machine by force, because a machine exists only with its unit."""
+    """Forcibly remove each machine's unit. A machine exists only as long as its unit does."""
     status = await caller.model.ask("status")
-    on = {unit["machine"]: name for app in status["applications"].values() for name, unit in app["units"].items()}
+    unit_by_machine = {
+        unit["machine"]: name for app in status["applications"].values() for name, unit in app["units"].items()
+    }
 
-    async def one(tag: str) -> dict[str, Any]:
+    async def destroy_machine(tag: str) -> dict[str, Any]:
         machine = facade.untag(tag, "machine")
-        if machine not in on:
+        if machine not in unit_by_machine:
             raise ClientError(f"machine {machine} not found")
         if not params.get("force"):
-            raise APIError(f'machine {machine} has unit "{on[machine]}" assigned', "machine has assigned units")
-        await caller.model.ask("remove-unit", units=[on[machine]], force=True, no_wait=True)
-        return {"info": {"machine-id": machine, "destroyed-units": [{"tag": _unit_tag(on[machine])}]}}
+            raise APIError(
+                f'machine {machine} has unit "{unit_by_machine[machine]}" assigned', "machine has assigned units"
+            )
+        await caller.model.ask("remove-unit", units=[unit_by_machine[machine]], force=True, no_wait=True)
+        return {"info": {"machine-id": machine, "destroyed-units": [{"tag": _unit_tag(unit_by_machine[machine])}]}}
 
-    return {"results": await facade.for_each(params.get("machine-tags"), one)}
+    return {"results": await facade.for_each(params.get("machine-tags"), destroy_machine)}
 
 
 async def get(caller: Caller, params: Params) -> dict[str, Any]:
@@ -101,32 +105,32 @@ async def get(caller: Caller, params: Params) -> dict[str, Any]:
 
 
 async def set_configs(caller: Caller, params: Params) -> dict[str, Any]:
-    async def one(change: Any) -> None:
+    async def set_config(change: Any) -> None:
         settings = {key: _text(value) for key, value in (change.get("config") or {}).items()}
         await caller.model.ask("config", app=change["application"], changes=settings)
 
-    return {"results": await facade.for_each(_arguments(params), one)}
+    return {"results": await facade.for_each(_arguments(params), set_config)}
 
 
 async def unset_configs(caller: Caller, params: Params) -> dict[str, Any]:
-    async def one(change: Any) -> None:
+    async def unset_config(change: Any) -> None:
         await caller.model.ask("config", app=change["application"], reset=change["options"])
 
-    return {"results": await facade.for_each(_arguments(params), one)}
+    return {"results": await facade.for_each(_arguments(params), unset_config)}
 
 
 async def resolve_units(caller: Caller, params: Params) -> dict[str, Any]:
-    async def one(entity: Any) -> None:
+    async def resolve_unit(entity: Any) -> None:
         unit = facade.untag(entity["tag"], "unit")
         await caller.model.ask("resolve", unit=unit, retry=bool(params.get("retry")))
 
-    return {"results": await facade.for_each(params["tags"]["entities"], one)}
+    return {"results": await facade.for_each(params["tags"]["entities"], resolve_unit)}
 
 
 def _arguments(params: Params) -> Sequence[Any]:
     """Return `args`, which python-libjuju writes as `Args`."""
-    found: Sequence[Any] = params.get("args") or params.get("Args") or ()
-    return found
+    arguments: Sequence[Any] = params.get("args") or params.get("Args") or ()
+    return arguments
 
 
 def _refuse_placement(placement: Any) -> None:
@@ -135,7 +139,7 @@ def _refuse_placement(placement: Any) -> None:
 
 
 def _text(value: Any) -> str:
-    """Return an option's value as the command line would give it."""
+    """Format an option's value as it would be written on the command line."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
@@ -160,7 +164,7 @@ FACADES = (
             "ResolveUnitErrors": resolve_units,
         },
     ),
-    # `Application.refresh` looks this facade up, but asks it for charms of Charmhub only.
+    # `Application.refresh` looks this facade up, but only calls it for Charmhub charms.
     Facade("Charms", 6, {}),
     Facade("MachineManager", 10, {"DestroyMachineWithParams": destroy_machines}),
 )

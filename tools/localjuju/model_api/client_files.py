@@ -1,6 +1,6 @@
-"""Writes the files in which Juju's client keeps the controllers that it knows, so that other clients find localjuju.
+"""Writes the Juju client's configuration files, from which other clients discover localjuju.
 
-The folder is the one that `JUJU_DATA` names. It is never the user's own: there may be real controllers in that.
+The files go in the `JUJU_DATA` directory. This is never the user's own, which may list real controllers.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from localjuju.models import CONTROLLER_NAME, USER
 
 @dataclass(frozen=True)
 class Identity:
-    """The server's certificate, which clients trust as an authority, and the context that serves it."""
+    """The server's self-signed certificate, which clients trust as a CA, and the TLS context that presents it."""
 
     certificate: str
     context: ssl.SSLContext
 
 
 def identity(host: str) -> Identity:
-    """Make a new key and certificate for a server at this address. The key is kept nowhere."""
+    """Generate a key and certificate for a server at this address. The key is not saved."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, CONTROLLER_NAME)])
     now = datetime.datetime.now(datetime.UTC)
@@ -64,7 +64,7 @@ def identity(host: str) -> Identity:
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    with tempfile.NamedTemporaryFile() as file:  # The ssl module reads files only.
+    with tempfile.NamedTemporaryFile() as file:  # The ssl module can only load keys from files.
         file.write(private + pem)
         file.flush()
         context.load_cert_chain(file.name)
@@ -72,7 +72,7 @@ def identity(host: str) -> Identity:
 
 
 def write(folder: Path, *, uuid: str, endpoint: str, certificate: str, password: str) -> None:
-    """Make localjuju the only controller that clients with this folder know."""
+    """Write client files in which localjuju is the only controller."""
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     controller = {
         "uuid": uuid,
@@ -90,7 +90,7 @@ def write(folder: Path, *, uuid: str, endpoint: str, certificate: str, password:
     }
     texts = {
         **{name: yaml.safe_dump(content, sort_keys=False) for name, content in files.items()},
-        # python-libjuju wants these two, too. It sends a new model the first line of the key.
+        # python-libjuju also requires these two. It sends the first line of the key to each new model.
         f"cookies/{CONTROLLER_NAME}.json": "[]",
         "ssh/juju_id_rsa.pub": "# localjuju reaches its units without SSH\n",
     }

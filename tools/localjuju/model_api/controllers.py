@@ -1,4 +1,4 @@
-"""The facades of a connection to the controller: which models there are, to add one and to destroy one."""
+"""The facades for controller connections, which list, add and destroy models."""
 
 from __future__ import annotations
 
@@ -61,8 +61,8 @@ async def destroy_models(caller: Caller, params: Params) -> dict[str, Any]:
 
 
 async def api_info(caller: Caller, params: Params) -> dict[str, Any]:
-    served = {"addresses": [caller.controller.endpoint], "cacert": caller.controller.certificate}
-    return {"results": [served for _ in params.get("entities") or ()]}
+    info = {"addresses": [caller.controller.endpoint], "cacert": caller.controller.certificate}
+    return {"results": [info for _ in params.get("entities") or ()]}
 
 
 async def clouds(caller: Caller, params: Params) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Defines what the methods of facades get, return and raise. A facade is a table of methods."""
+"""Defines a facade (a table of API methods), and the parameter, result and error types of its methods."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ UNAUTHORIZED = "unauthorized access"
 
 
 class APIError(Exception):
-    """The request failed. Clients get the text, and decide by the code."""
+    """A request failed. Clients display the message and act on the code."""
 
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(message)
@@ -23,7 +23,7 @@ class APIError(Exception):
 
 
 class Watcher(Protocol):
-    """Reports changes, one answer at a time."""
+    """Reports changes, one batch per call."""
 
     async def next(self) -> dict[str, Any]: ...
 
@@ -49,7 +49,7 @@ Method = Callable[[Caller, Params], Awaitable[Mapping[str, Any]]]
 
 @dataclass(frozen=True)
 class Facade:
-    """One version of a facade, which python-libjuju 3.6 knows."""
+    """One version of a facade, as supported by python-libjuju 3.6."""
 
     name: str
     version: int
@@ -57,7 +57,7 @@ class Facade:
 
 
 async def for_each(items: Iterable[Any] | None, act: Callable[[Any], Awaitable[Mapping[str, Any] | None]]) -> list[Any]:
-    """Return one result for each item, in their order. An error of one does not stop the others."""
+    """Call `act` on each item and return the results in order. An error for one item does not stop the others."""
     results: list[Any] = []
     for item in items or ():
         try:
@@ -68,15 +68,15 @@ async def for_each(items: Iterable[Any] | None, act: Callable[[Any], Awaitable[M
 
 
 def fault(error: Exception) -> dict[str, str]:
-    """Return the error as an API result names it."""
+    """Convert an exception to the API's error format."""
     code = error.code if isinstance(error, APIError) else NOT_FOUND if str(error).endswith("not found") else ""
     return {"message": str(error), "code": code}
 
 
 def untag(tag: str, kind: str) -> str:
-    """Return the name in a tag: `application-web`, `unit-web-0`, `machine-0`. Raises APIError."""
-    found, _, name = tag.partition("-")
-    if found != kind or not name:
+    """Return the name in a tag such as `application-web`, `unit-web-0` or `machine-0`. Raises APIError."""
+    tag_kind, _, name = tag.partition("-")
+    if tag_kind != kind or not name:
         raise APIError(f'"{tag}" is not a valid {kind} tag')
     if kind == "unit":
         application, _, number = name.rpartition("-")

@@ -1,4 +1,4 @@
-"""The facade for the settings of a model."""
+"""The ModelConfig facade."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ async def get_constraints(caller: Caller, params: Params) -> dict[str, Any]:
 
 
 async def config(caller: Caller) -> dict[str, str]:
-    """Return the settings of the connection's model, as text: times have Juju's form."""
+    """Return the settings of the connection's model as strings, with durations in Juju's format."""
     settings = await caller.model.ask("model-config")
     return {
         "name": caller.model.name,

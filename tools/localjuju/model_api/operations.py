@@ -15,7 +15,7 @@ RUNNING, COMPLETED, FAILED = "running", "completed", "failed"
 
 @dataclass
 class Action:
-    """One action on one unit, in the words of the API."""
+    """One action on one unit, with the API's field names."""
 
     id: str
     unit: str
@@ -30,7 +30,7 @@ class Action:
 
 
 class Operations:
-    """The actions of one model, by id. `changed` is set at the next change. Then there is a new one."""
+    """One model's actions, by id. On each change, the `changed` event is set and replaced with a new one."""
 
     def __init__(self) -> None:
         self.actions: dict[str, Action] = {}
@@ -40,13 +40,13 @@ class Operations:
     def start(
         self, unit: str, name: str, parameters: dict[str, Any], run: Callable[[], Awaitable[dict[str, Any]]]
     ) -> Action:
-        """Enqueue an action. `run` carries it out, and returns its outcome as the daemon's verb `run` does."""
+        """Enqueue an action. `run` executes it and returns the outcome in the format of the daemon's `run` command."""
         action = Action(str(len(self.actions) + 1), unit, name, parameters)
         self.actions[action.id] = action
         task = asyncio.create_task(self._finish(action, run))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        self._tell()
+        self._notify()
         return action
 
     async def _finish(self, action: Action, run: Callable[[], Awaitable[dict[str, Any]]]) -> None:
@@ -58,8 +58,8 @@ class Operations:
         except ClientError as error:
             action.status, action.message = FAILED, str(error)
         action.completed = time.time()
-        self._tell()
+        self._notify()
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         self.changed.set()
         self.changed = asyncio.Event()

@@ -1,11 +1,11 @@
-"""Serves the API on one port of the loopback: TLS, then either a websocket or the upload of a charm.
+"""Serves the API over TLS on one loopback port. Each connection is either a websocket or a charm upload.
 
-| request | for |
+| request | purpose |
 |---|---|
 | `GET /api`, `GET /model/UUID/api` | a websocket, to the controller or to one model |
-| `POST /model/UUID/charms` | a charm as a zip file; the answer is its URL |
+| `POST /model/UUID/charms` | uploads a charm as a zip file; the response has its URL |
 
-The server of `websockets` accepts no upload, so this module reads the heads of the requests.
+The server in `websockets` does not accept uploads, so this module parses the request headers itself.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _CHUNK = 256 << 10
 
 
 class Server:
-    """Answers one user, with one password."""
+    """The API server. It accepts a single user and password."""
 
     def __init__(self, controller: Controller, password: str) -> None:
         self._controller = controller
@@ -56,20 +56,20 @@ class Server:
                     head = await reader.readuntil(b"\r\n\r\n")
                 method, target, _ = head.partition(b"\r\n")[0].decode("latin-1").split(" ")
                 path = target.partition("?")[0]
-                if method == "GET" and (found := _API.fullmatch(path)):
-                    await self._talk(WebSocket(reader, writer, head), found["uuid"])
-                elif method == "POST" and (found := _CHARMS.fullmatch(path)):
-                    await self._receive(reader, writer, head, found["uuid"])
+                if method == "GET" and (match := _API.fullmatch(path)):
+                    await self._serve_websocket(WebSocket(reader, writer, head), match["uuid"])
+                elif method == "POST" and (match := _CHARMS.fullmatch(path)):
+                    await self._receive_charm(reader, writer, head, match["uuid"])
                 else:
                     _respond(writer, http.HTTPStatus.NOT_FOUND, {"error": f"there is no {method} {path}"})
         finally:
             writer.close()
 
-    async def _talk(self, socket: WebSocket, uuid: str | None) -> None:
+    async def _serve_websocket(self, socket: WebSocket, uuid: str | None) -> None:
         await socket.open()
         await session.Session(socket, self._controller, self.allows, uuid).run()
 
-    async def _receive(
+    async def _receive_charm(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, head: bytes, uuid: str
     ) -> None:
         lines = (line.partition(":") for line in head.decode("latin-1").split("\r\n")[1:])
@@ -79,30 +79,30 @@ class Server:
         allowed = self.allows(tag, password)
         with tempfile.NamedTemporaryFile(suffix=".charm") as file:
             async with asyncio.timeout(_UPLOAD_SECONDS):
-                left = int(headers.get("content-length", "0"))
-                while left:
-                    chunk = await reader.read(min(left, _CHUNK))
+                remaining_bytes = int(headers.get("content-length", "0"))
+                while remaining_bytes:
+                    chunk = await reader.read(min(remaining_bytes, _CHUNK))
                     if not chunk:
                         raise EOFError
                     if allowed:
                         file.write(chunk)
-                    left -= len(chunk)
+                    remaining_bytes -= len(chunk)
             file.flush()
-            # Not before the end of the upload: a client that still sends would miss the answer.
+            # Respond only after the upload is complete, because a client that is still sending would miss the response.
             if not allowed:
                 _respond(writer, http.HTTPStatus.UNAUTHORIZED, {"error": "invalid entity name or password"})
                 return
             try:
                 run = await self._controller.run(uuid)
-                kept = await run.ask("upload-charm", path=str(Path(file.name)))
+                result = await run.ask("upload-charm", path=str(Path(file.name)))
             except ClientError as error:
                 _respond(writer, http.HTTPStatus.BAD_REQUEST, {"error": str(error)})
             else:
-                _respond(writer, http.HTTPStatus.OK, kept)
+                _respond(writer, http.HTTPStatus.OK, result)
         await writer.drain()
 
     def allows(self, tag: str, password: str) -> bool:
-        """Whether this login is right."""
+        """Return whether these credentials are valid."""
         return tag == f"user-{USER}" and hmac.compare_digest(password.encode(), self._password.encode())
 
 

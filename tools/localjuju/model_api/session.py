@@ -1,4 +1,4 @@
-"""Answers the requests of one websocket: first a login, then any facade, several requests at once."""
+"""Handles the requests on one websocket: first a login, then concurrent calls to any facade."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ FACADES: dict[str, Facade] = {
 
 
 class Session:
-    """One connection. `allows` decides on a login; `model_uuid` is None for a connection to the controller."""
+    """One API connection. `allows` checks credentials. `model_uuid` is None for a controller connection."""
 
     def __init__(
         self, socket: WebSocket, controller: Controller, allows: Callable[[str, str], bool], model_uuid: str | None
@@ -61,27 +61,27 @@ class Session:
         self._watchers.pop(id, None)
 
     async def run(self) -> None:
-        """Serve until the client closes the connection. What it still waits for then is cancelled."""
+        """Serve until the client closes the connection, then cancel its pending requests."""
         async with asyncio.TaskGroup() as group:
             requests = set()
             async for message in self._socket.messages():
-                request = group.create_task(self._answer(json.loads(message)))
+                request = group.create_task(self._respond(json.loads(message)))
                 requests.add(request)
                 request.add_done_callback(requests.discard)
             for request in requests:
                 request.cancel()
 
-    async def _answer(self, request: dict[str, Any]) -> None:
-        answer: dict[str, Any] = {"request-id": request["request-id"], "response": {}}
+    async def _respond(self, request: dict[str, Any]) -> None:
+        response: dict[str, Any] = {"request-id": request["request-id"], "response": {}}
         try:
-            answer["response"] = await self._call(request)
+            response["response"] = await self._call(request)
         except (APIError, ClientError) as error:
             fault = facade.fault(error)
-            answer |= {"error": fault["message"], "error-code": fault["code"]}
+            response |= {"error": fault["message"], "error-code": fault["code"]}
         except Exception as error:
             log.exception("%s.%s", request.get("type"), request.get("request"))
-            answer |= {"error": f"localjuju failed: {error!r}", "error-code": ""}
-        await self._socket.send(json.dumps(answer).encode())
+            response |= {"error": f"localjuju failed: {error!r}", "error-code": ""}
+        await self._socket.send(json.dumps(response).encode())
 
     async def _call(self, request: dict[str, Any]) -> Any:
         name, method, params = request["type"], request["request"], request.get("params") or {}
@@ -89,14 +89,16 @@ class Session:
             return await self._login(params)
         if not self._user:
             raise APIError("not logged in", facade.UNAUTHORIZED)
-        found = FACADES.get(name)
-        if found is None or request.get("version") != found.version:
+        target_facade = FACADES.get(name)
+        if target_facade is None or request.get("version") != target_facade.version:
             raise APIError(f'unknown version ({request.get("version")}) of interface "{name}"', facade.NOT_IMPLEMENTED)
-        if method not in found.methods:
-            where = f"{name}({found.version}).{method}"
-            raise APIError(f"no such request - method {where} is not implemented by localjuju", facade.NOT_IMPLEMENTED)
-        # A watcher's requests name it beside their parameters. Go does not mind how the key is spelled.
-        return await found.methods[method](self, {**params, "id": request.get("id") or request.get("Id") or ""})
+        if method not in target_facade.methods:
+            method_name = f"{name}({target_facade.version}).{method}"
+            raise APIError(
+                f"no such request - method {method_name} is not implemented by localjuju", facade.NOT_IMPLEMENTED
+            )
+        # A watcher's id is sent outside the parameters. Go matches keys case-insensitively, so accept both spellings.
+        return await target_facade.methods[method](self, {**params, "id": request.get("id") or request.get("Id") or ""})
 
     async def _login(self, params: dict[str, Any]) -> dict[str, Any]:
         tag = params.get("auth-tag") or ""

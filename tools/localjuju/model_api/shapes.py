@@ -1,6 +1,6 @@
-"""Forms what the API shows of a model, from what `juju status` prints of it. Pure.
+"""Converts a model's `juju status` output to the API's formats. No I/O.
 
-The API says the same in two ways: FullStatus is the whole model, and a delta of the AllWatcher is one entity of it.
+The API has two formats for the same data: FullStatus describes the whole model, and an AllWatcher delta one entity.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ Shape = dict[str, Any]
 
 
 def full_status(seen: Mapping[str, Any]) -> Shape:
-    """Return Client.FullStatus of a model. `seen` is the result of the verb `changed`."""
+    """Return a model's Client.FullStatus. `seen` is the result of the daemon's `changed` command."""
     status = seen["status"]
     return {
         "model": {
@@ -40,8 +40,8 @@ def full_status(seen: Mapping[str, Any]) -> Shape:
 def _machine(number: str, machine: Shape) -> Shape:
     return {
         "id": number,
-        "agent-status": _detailed(machine["juju-status"]),
-        "instance-status": _detailed(machine["machine-status"]),
+        "agent-status": _detailed_status(machine["juju-status"]),
+        "instance-status": _detailed_status(machine["machine-status"]),
         "dns-name": machine["dns-name"],
         "ip-addresses": machine["ip-addresses"],
         "hostname": machine["hostname"],
@@ -59,7 +59,7 @@ def _application(app: Shape) -> Shape:
         "base": app["base"],
         "exposed": app["exposed"],
         "life": app.get("life", ""),
-        "status": _detailed(app["application-status"]),
+        "status": _detailed_status(app["application-status"]),
         "workload-version": app["version"],
         "endpoint-bindings": app["endpoint-bindings"],
         "relations": {name: [r["related-application"] for r in related] for name, related in app["relations"].items()},
@@ -70,8 +70,8 @@ def _application(app: Shape) -> Shape:
 
 def _unit(app: Shape, unit: Shape) -> Shape:
     return {
-        "agent-status": _detailed(unit["juju-status"]),
-        "workload-status": _detailed(unit["workload-status"]),
+        "agent-status": _detailed_status(unit["juju-status"]),
+        "workload-status": _detailed_status(unit["workload-status"]),
         "workload-version": app["version"],
         "machine": unit["machine"],
         "leader": unit.get("leader", False),
@@ -82,12 +82,12 @@ def _unit(app: Shape, unit: Shape) -> Shape:
     }
 
 
-def _detailed(status: Shape) -> Shape:
-    """Return a status in the words of FullStatus."""
+def _detailed_status(status: Shape) -> Shape:
+    """Convert a status to the FullStatus format."""
     return {
         "status": status["current"],
         "info": status.get("message", ""),
-        "since": _iso(status.get("since", "")),
+        "since": _api_time(status.get("since", "")),
         "version": status.get("version", ""),
         "life": status.get("life", ""),
         "data": {},
@@ -95,7 +95,7 @@ def _detailed(status: Shape) -> Shape:
 
 
 def entities(seen: Mapping[str, Any], uuid: str, config: Mapping[str, str]) -> Iterator[tuple[str, str, Shape]]:
-    """Yield kind, id and data of everything in the model, as the AllWatcher reports it."""
+    """Yield the kind, id and data of each entity in the model, as the AllWatcher reports them."""
     status = seen["status"]
     yield (
         "model",
@@ -105,7 +105,7 @@ def entities(seen: Mapping[str, Any], uuid: str, config: Mapping[str, str]) -> I
             "life": "alive",
             "owner": USER,
             "config": dict(config),
-            "status": _current({"current": "available"}),
+            "status": _delta_status({"current": "available"}),
             "constraints": {},
         },
     )
@@ -123,8 +123,8 @@ def _machine_entity(number: str, machine: Shape) -> Shape:
     return {
         "id": number,
         "life": "alive",
-        "agent-status": _current(machine["juju-status"]),
-        "instance-status": _current(machine["machine-status"]),
+        "agent-status": _delta_status(machine["juju-status"]),
+        "instance-status": _delta_status(machine["machine-status"]),
         "instance-id": machine["instance-id"],
         "hostname": machine["hostname"],
         "base": _base(machine),
@@ -142,7 +142,7 @@ def _application_entity(name: str, app: Shape) -> Shape:
         "min-units": 0,
         "constraints": {},
         "subordinate": False,
-        "status": _current(app["application-status"]),
+        "status": _delta_status(app["application-status"]),
         "workload-version": app["version"],
     }
 
@@ -159,8 +159,8 @@ def _unit_entity(name: str, unit: Shape, app_name: str, app: Shape) -> Shape:
         "private-address": unit.get("address", ""),
         "principal": "",
         "subordinate": False,
-        "workload-status": _current(unit["workload-status"]),
-        "agent-status": _current(unit["juju-status"]),
+        "workload-status": _delta_status(unit["workload-status"]),
+        "agent-status": _delta_status(unit["juju-status"]),
     }
 
 
@@ -187,7 +187,7 @@ def action_entity(action: Action) -> Shape:
 
 
 def action_result(action: Action) -> Shape:
-    """Return the same action as the facade Action reports it."""
+    """Return an action as the Action facade reports it."""
     return {
         "action": {
             "tag": f"action-{action.id}",
@@ -209,16 +209,16 @@ def charm_url(app: Shape) -> str:
 
 
 def moment(seconds: float) -> str:
-    """Return a time as the API writes it."""
+    """Format a Unix timestamp for the API."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))
 
 
-def _current(status: Shape) -> Shape:
-    """Return a status in the words of a delta."""
+def _delta_status(status: Shape) -> Shape:
+    """Convert a status to the format used in deltas."""
     return {
         "current": status["current"],
         "message": status.get("message", ""),
-        "since": _iso(status.get("since", "")),
+        "since": _api_time(status.get("since", "")),
         "version": status.get("version", ""),
     }
 
@@ -227,6 +227,6 @@ def _base(shape: Shape) -> str:
     return f"{shape['base']['name']}@{shape['base']['channel']}"
 
 
-def _iso(since: str) -> str:
-    """Return a time of `juju status` as the API writes it."""
+def _api_time(since: str) -> str:
+    """Convert a `juju status` timestamp to the API's format."""
     return moment(calendar.timegm(time.strptime(since, "%d %b %Y %H:%M:%SZ"))) if since else ""

@@ -1,4 +1,4 @@
-"""The facades that show a whole model: FullStatus at once, and the AllWatcher change by change."""
+"""The facades that report a whole model: FullStatus as a snapshot, and the AllWatcher incrementally."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from localjuju.model_api import facade, model_config, shapes
 from localjuju.model_api.facade import APIError, Caller, Facade, Params
 
 _MAX_WAIT_SECONDS = 20.0
-_ANSWER_SECONDS = 10.0
-# python-libjuju fails if it is told that one of these is gone.
+_RESPONSE_MARGIN_SECONDS = 10.0
+# python-libjuju fails on a `remove` delta for these kinds.
 _NEVER_REMOVED = ("model", "action")
 
 Delta = tuple[str, str, Mapping[str, Any]]
@@ -24,15 +24,15 @@ class AllWatcher:
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
-        self._told: Entities = {}
+        self._reported: Entities = {}
 
     async def next(self) -> dict[str, Any]:
-        """Return at least one delta. After the end of the model, all else in it is removed."""
+        """Wait for at least one delta. Once the model is destroyed, report its contents as removed."""
         try:
             return {"deltas": await self._deltas()}
         except NotRunning:
-            left = {key: data for key, data in self._told.items() if key[0] in _NEVER_REMOVED}
-            deltas, self._told = differences(self._told, left), left
+            remaining = {key: data for key, data in self._reported.items() if key[0] in _NEVER_REMOVED}
+            deltas, self._reported = differences(self._reported, remaining), remaining
             if not deltas:
                 await asyncio.Event().wait()  # The client closes the connection.
             return {"deltas": deltas}
@@ -41,22 +41,22 @@ class AllWatcher:
         model = self._caller.model
         while True:
             operations = model.operations.changed
-            seen = await model.ask("changed", revision=-1)
-            found = {
+            snapshot = await model.ask("changed", revision=-1)
+            entities = {
                 (kind, name): {"model-uuid": model.uuid, **data}
-                for kind, name, data in shapes.entities(seen, model.uuid, await model_config.config(self._caller))
+                for kind, name, data in shapes.entities(snapshot, model.uuid, await model_config.config(self._caller))
             }
-            found |= {("action", a.id): shapes.action_entity(a) for a in model.operations.actions.values()}
-            deltas = differences(self._told, found)
-            self._told = found
+            entities |= {("action", a.id): shapes.action_entity(a) for a in model.operations.actions.values()}
+            deltas = differences(self._reported, entities)
+            self._reported = entities
             if deltas:
                 return deltas
-            await self._change(seen["revision"], operations)
+            await self._wait_for_change(snapshot["revision"], operations)
 
-    async def _change(self, revision: int, operations: asyncio.Event) -> None:
-        """Return when the model or an operation changes."""
+    async def _wait_for_change(self, revision: int, operations: asyncio.Event) -> None:
+        """Wait until the model or an operation changes."""
         wait = {"revision": revision, "wait_seconds": _MAX_WAIT_SECONDS}
-        deadline = _MAX_WAIT_SECONDS + _ANSWER_SECONDS
+        deadline = _MAX_WAIT_SECONDS + _RESPONSE_MARGIN_SECONDS
         waits = {
             asyncio.create_task(self._caller.model.ask("changed", deadline_seconds=deadline, **wait)),
             asyncio.create_task(operations.wait()),

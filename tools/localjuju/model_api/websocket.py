@@ -1,4 +1,4 @@
-"""One websocket of the API. `websockets` has the protocol; this module moves the bytes."""
+"""One API websocket. The `websockets` library implements the protocol, and this module does the I/O."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _QUIET.setLevel(logging.CRITICAL)
 
 
 class WebSocket:
-    """One websocket. `head` is the request that opens it, already read."""
+    """One websocket. `head` is the opening HTTP request, which the caller has already read."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, head: bytes) -> None:
         self._reader = reader
@@ -29,7 +29,7 @@ class WebSocket:
         self._protocol.receive_data(head)
 
     async def open(self) -> None:
-        """Accept the request. Raises EOFError if it asks for no websocket; the client has been told."""
+        """Complete the handshake. If it is not a websocket request, send an error response and raise EOFError."""
         (request,) = self._protocol.events_received()
         response = self._protocol.accept(request)  # type: ignore[arg-type]  # The first event is always a request.
         self._protocol.send_response(response)

@@ -1,1 +1,1 @@
-"""A cloud beside the model, for the controller's compute provisioner."""
+"""A simulated cloud for the controller's compute provisioner."""

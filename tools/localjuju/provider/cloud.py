@@ -1,7 +1,7 @@
-"""A cloud beside the model. It creates instances by uuid, each on a host of its own, and logs everything that it does.
+"""A simulated cloud. It creates instances by UUID, each on its own host, and logs everything that it does.
 
-Callers can rely on three promises. A uuid has one instance at a time. Starting and stopping may be repeated. A uuid
-that was stopped never starts again, even if it had not been started yet.
+It makes three guarantees: a UUID has at most one instance at a time; start and stop are idempotent; and a UUID that has
+been stopped never starts again, even if it was stopped before it had started.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from typing import Any, Protocol
 
 from localjuju.provider.cloud_log import CloudLog
 
-# On two cores, this many hosts start at once about as fast as one after another, and the units keep running.
-_LAUNCHES = 4
+# On two cores, this many concurrent launches take about as long as sequential ones, and the units keep running.
+_MAX_CONCURRENT_LAUNCHES = 4
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 class CloudError(Exception):
-    """The request was not carried out. The text says why."""
+    """The request failed. The message explains why."""
 
 
 class Gone(CloudError):
-    """This uuid was stopped. It never starts again."""
+    """This UUID was stopped and can never be started again."""
 
 
 class Full(CloudError):
@@ -48,17 +48,17 @@ class Launcher(Protocol):
         ...
 
     async def wait_down(self, instance: str) -> None:
-        """Return when the host is down, for any reason."""
+        """Wait until the host goes down, for any reason."""
         ...
 
     async def destroy(self, instance: str) -> None:
-        """Return when nothing of the host is left. It may be gone already."""
+        """Remove the host completely. It may already be gone."""
         ...
 
 
 @dataclass
 class Instance:
-    """One host. `life` is the task that runs from the decision to create it until nothing of it is left."""
+    """One cloud instance. `life` is the task that manages it from creation until it has been removed."""
 
     uuid: str
     id: str
@@ -71,9 +71,11 @@ class Instance:
     stop_wanted: asyncio.Event = field(default_factory=asyncio.Event)
 
     def has(self, tags: Mapping[str, str]) -> bool:
+        """Return whether the instance has all of these tags."""
         return tags.items() <= dict(self.spec.get("tags", {})).items()
 
     def shown(self) -> dict[str, Any]:
+        """Return the instance as the HTTP API reports it."""
         return {
             "uuid": self.uuid,
             "instance": self.id,
@@ -85,7 +87,7 @@ class Instance:
 
 
 class Cloud:
-    """All instances. `asker` names the caller in the log, and has no other use."""
+    """Manages all instances. The `asker` parameter only identifies the caller in the log."""
 
     def __init__(self, launcher: Launcher, log: CloudLog) -> None:
         self._launcher = launcher
@@ -93,12 +95,12 @@ class Cloud:
         self._instances: dict[str, Instance] = {}
         self._stopped: set[str] = set()
         self._count = 0
-        self._turns = asyncio.Semaphore(_LAUNCHES)
+        self._launch_slots = asyncio.Semaphore(_MAX_CONCURRENT_LAUNCHES)
 
     async def start(self, uuid: str, spec: Mapping[str, Any], asker: str) -> dict[str, Any]:
-        """Return the uuid's instance when it runs. Create it if there is none. Raises CloudError.
+        """Create the UUID's instance if necessary, and return it once it is running. Raises CloudError.
 
-        If the caller stops waiting, the start continues. Only `stop` ends it.
+        The launch continues if the caller is cancelled. Only `stop` aborts it.
         """
         self._log.add("asked-start", uuid, by=asker)
         if not _UUID.fullmatch(uuid):
@@ -114,7 +116,7 @@ class Cloud:
             self._count += 1
             instance = self._instances[uuid] = Instance(uuid, f"i-{self._count}", spec)
             self._log.add("start", uuid, instance=instance.id, by=asker, tags=spec.get("tags", {}))
-            instance.life = asyncio.create_task(self._live(instance))
+            instance.life = asyncio.create_task(self._run_instance(instance))
         await instance.up.wait()
         if instance.trouble is not None:
             raise instance.trouble
@@ -123,7 +125,7 @@ class Cloud:
         return instance.shown()
 
     async def stop(self, uuid: str, asker: str, tags: Mapping[str, str]) -> None:
-        """Return when nothing of the uuid's instance is left, if there was one. Spare one that lacks any of `tags`."""
+        """Remove the UUID's instance, if any, and wait until it is gone. An instance without all `tags` is kept."""
         self._log.add("asked-stop", uuid, by=asker)
         instance = self._instances.get(uuid)
         if instance is not None and not instance.has(tags):
@@ -140,8 +142,8 @@ class Cloud:
         """Return the instances that have all of these tags, including those that are starting."""
         return [instance.shown() for instance in self._instances.values() if instance.has(tags)]
 
-    async def _live(self, instance: Instance) -> None:
-        """Run an instance from its start to its end. Never raises: `start` and the log report the errors."""
+    async def _run_instance(self, instance: Instance) -> None:
+        """Manage an instance's whole lifecycle. Never raises: errors are reported by `start` and in the log."""
         launching = asyncio.create_task(self._launch(instance))
         stopping = asyncio.create_task(instance.stop_wanted.wait())
         watching: asyncio.Task[None] | None = None
@@ -159,10 +161,10 @@ class Cloud:
                     task.cancel()
                     with contextlib.suppress(asyncio.CancelledError, CloudError):
                         await task
-        await self._bury(instance, wanted=instance.stop_wanted.is_set())
+        await self._clean_up(instance, wanted=instance.stop_wanted.is_set())
 
     async def _launch(self, instance: Instance) -> None:
-        async with self._turns:
+        async with self._launch_slots:
             try:
                 instance.address = await self._launcher.launch(instance.id, instance.spec)
             except CloudError as error:
@@ -172,14 +174,14 @@ class Cloud:
                 instance.trouble = LaunchFailed(repr(error))
                 raise instance.trouble from error
 
-    async def _bury(self, instance: Instance, *, wanted: bool) -> None:
+    async def _clean_up(self, instance: Instance, *, wanted: bool) -> None:
         instance.state = "stopping"
         if instance.trouble is None:
             await self._launcher.destroy(instance.id)
         if wanted:
             instance.trouble = Gone(f"{instance.uuid} was stopped while it was starting")
         elif instance.trouble is None:
-            # The host went down by itself. As in other clouds, it does not come back.
+            # The host went down unexpectedly. As in other clouds, it does not come back.
             self._stopped.add(instance.uuid)
             instance.trouble = Gone(f"{instance.uuid} went down")
         event = "stopped" if wanted else "failed" if not instance.up.is_set() else "lost"

@@ -1,14 +1,14 @@
-"""Records what a cloud did, in a file that only grows. Tests judge by this log, not by what the controllers report.
+"""An append-only log of the cloud's events. Tests trust this log instead of what the controllers report.
 
 | event | meaning |
 |---|---|
 | asked-start, asked-stop | a request arrived; `by` names the caller |
-| start | from now on, there is an instance |
-| running | the instance runs, at `address` |
-| stop | the instance is being stopped, because of a request |
-| stopped | nothing of it is left, after a request |
-| failed | nothing of it is left: it did not start |
-| lost | nothing of it is left: it went down by itself |
+| start | the instance was created |
+| running | the instance is running at `address` |
+| stop | the instance is being stopped on request |
+| stopped | the instance was removed on request |
+| failed | the instance failed to start, and was removed |
+| lost | the instance went down unexpectedly, and was removed |
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Serves the cloud over HTTP/1.1, with one request on each connection.
 
-| request | answer |
+| request | response |
 |---|---|
 | `GET /v1/instances[?KEY=VALUE…]` | `{"instances": […]}`, those with all of these tags |
-| `PUT /v1/instances/UUID`, body: the spec | the instance, when it runs |
-| `DELETE /v1/instances/UUID[?KEY=VALUE…]` | `{}`, when nothing of it is left. An instance without these tags stays |
+| `PUT /v1/instances/UUID`, body: the spec | the instance, once it is running |
+| `DELETE /v1/instances/UUID[?KEY=VALUE…]` | `{}`, once it is gone. An instance without these tags is kept |
 
 PUT succeeds if the instance exists already, and DELETE if there is none. The spec has these keys:
 
@@ -24,7 +24,7 @@ An error is `{"error": …, "reason": …}`:
 | 503 | LaunchFailed | the host did not start |
 | 507 | Full | the cloud has no room for another instance |
 
-`cloud.log` in the run's home records each request, with the caller's name from the header `X-Asked-By`.
+`cloud.log` in the run's home records each request, with the caller's name from the `X-Asked-By` header.
 """
 
 from __future__ import annotations
@@ -42,32 +42,31 @@ _HEAD_BYTES = 16 << 10
 _BODY_BYTES = 16 << 20
 _READ_SECONDS = 20.0
 _STATUS: dict[type[CloudError], int] = {Gone: 410, Full: 507, BadSpec: 400, LaunchFailed: 503}
-_WORDS = {200: "OK", 400: "Bad Request", 404: "Not Found", 410: "Gone", 503: "Unavailable", 507: "Full"}
+_REASON_PHRASES = {200: "OK", 400: "Bad Request", 404: "Not Found", 410: "Gone", 503: "Unavailable", 507: "Full"}
 _PREFIX = "/v1/instances"
 
 
 async def serve(cloud: Cloud, host: str, port: int) -> asyncio.Server:
-    """Answer requests at this address until the server is closed."""
+    """Start the cloud's HTTP server at this address."""
 
     async def serve_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            await answer(reader, writer)
+            await respond(reader, writer)
         finally:
-            # Only this closes the connection if the task is cancelled. It does not wait for a client that does not
-            # read.
+            # Nothing else closes the connection if the task is cancelled. abort() does not wait for a stalled client.
             writer.transport.abort()
 
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(ConnectionError, TimeoutError, asyncio.IncompleteReadError):
             try:
                 async with asyncio.timeout(_READ_SECONDS):
-                    method, target, headers, body = await _request(reader)
-                status, document = await _answer(cloud, method, target, headers, body)
+                    method, target, headers, body = await _read_request(reader)
+                status, document = await _route(cloud, method, target, headers, body)
             except (ValueError, asyncio.LimitOverrunError) as error:
                 status, document = 400, {"error": "BadSpec", "reason": f"invalid request: {error}"}
             content = json.dumps(document).encode() + b"\n"
             writer.write(
-                f"HTTP/1.1 {status} {_WORDS[status]}\r\nContent-Type: application/json\r\n"
+                f"HTTP/1.1 {status} {_REASON_PHRASES[status]}\r\nContent-Type: application/json\r\n"
                 f"Content-Length: {len(content)}\r\nConnection: close\r\n\r\n".encode()
                 + content
             )
@@ -80,7 +79,7 @@ async def serve(cloud: Cloud, host: str, port: int) -> asyncio.Server:
     return await asyncio.start_server(serve_connection, host, port, limit=_HEAD_BYTES)
 
 
-async def _request(reader: asyncio.StreamReader) -> tuple[str, str, dict[str, str], bytes]:
+async def _read_request(reader: asyncio.StreamReader) -> tuple[str, str, dict[str, str], bytes]:
     first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
     method, target, _ = first.split(" ")
     headers = {k.strip().lower(): v.strip() for k, _, v in (line.partition(":") for line in lines if line)}
@@ -90,7 +89,7 @@ async def _request(reader: asyncio.StreamReader) -> tuple[str, str, dict[str, st
     return method, target, headers, await reader.readexactly(length)
 
 
-async def _answer(
+async def _route(
     cloud: Cloud, method: str, target: str, headers: dict[str, str], body: bytes
 ) -> tuple[int, dict[str, Any]]:
     parts = urllib.parse.urlsplit(target)

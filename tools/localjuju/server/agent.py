@@ -1,4 +1,4 @@
-"""The agent of one unit: boots its host, runs one hook at a time, retries a failed hook, and ends with the unit."""
+"""A unit's agent: boots the unit's host, runs hooks one at a time, retries failed hooks and stops with the unit."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from localjuju.state.model import Model, Refused
 
 @dataclass
 class Job:
-    """An action or a juju-exec command that waits for its turn among the hooks."""
+    """An action or juju-exec command that is queued to run between hooks."""
 
     action: ActionRun | None
     command: str
@@ -43,12 +43,12 @@ _MAINTENANCE = {
 }
 _MAX_JOBS = 100
 _UNREACHABLE = "connection is shut down"
-# What is killed along with its host ends a moment before the host is known to be gone.
+# A process that is killed with its host exits a moment before the host is seen to be down.
 _GOING_DOWN_SECONDS = 0.5
 
 
 class Agent:
-    """Owns the unit's host while it runs. run() returns when the unit has left in order."""
+    """Runs one unit and owns its host. run() returns once the unit has been removed cleanly."""
 
     def __init__(self, model: Model, unit: Unit, host: Host, log: DebugLog) -> None:
         self.unit = unit
@@ -61,7 +61,7 @@ class Agent:
         self._context: HookContext | None = None
         self._failures = 0
         self._retry_at = 0.0
-        self._reboot_wanted = False
+        self._reboot_requested = False
 
     def poke(self) -> None:
         """Wake the agent, because the model has changed."""
@@ -99,7 +99,7 @@ class Agent:
                 self._log.add(self.unit.name, "WARNING", "machine", "host went down; booting it again")
                 await self.host.kill()
                 self.unit.seen.reboot()
-                self._reboot_wanted = False
+                self._reboot_requested = False
         finally:
             self.unit.alive = False
             for job in self._jobs:
@@ -108,17 +108,17 @@ class Agent:
 
     async def _wait_for_machine(self) -> bool:
         """Wait for the provisioning delay. Return False if the unit is removed first."""
-        own, settings = self.unit.machine_seconds, self._model.settings
-        return await self._delay(lambda: settings.provisioning_seconds if own is None else own)
+        unit_seconds, settings = self.unit.machine_seconds, self._model.settings
+        return await self._delay(lambda: settings.provisioning_seconds if unit_seconds is None else unit_seconds)
 
     async def _delay(self, seconds: Callable[[], float]) -> bool:
-        """Wait for a time that may change meanwhile. Return False if the unit is removed first."""
+        """Sleep for a duration that may change during the wait. Return False if the unit is removed first."""
         loop = asyncio.get_running_loop()
-        began = loop.time()
-        while not self.unit.dying and (due := began + seconds()) > loop.time():
+        start_time = loop.time()
+        while not self.unit.dying and (deadline := start_time + seconds()) > loop.time():
             self._poked.clear()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(due):
+                async with asyncio.timeout_at(deadline):
                     await self._poked.wait()
         return not self.unit.dying
 
@@ -139,7 +139,7 @@ class Agent:
                 self._model.touch()
                 await asyncio.sleep(1)
         unit.alive = True
-        # As in Juju, an agent claims the leadership before its first hook: leader-elected comes before config-changed.
+        # As in Juju, an agent claims leadership before its first hook, so leader-elected precedes config-changed.
         self._model.tick_leases(asyncio.get_running_loop().time())
         if not unit.seen.installed:
             unit.workload = self._model.status("waiting", "agent initialising")
@@ -150,7 +150,7 @@ class Agent:
         async with server:
             if not self.unit.seen.installed:
                 await self._delay(lambda: self.unit.download_seconds)
-            while not self.unit.seen.removed and not self._reboot_wanted:
+            while not self.unit.seen.removed and not self._reboot_requested:
                 self._poked.clear()
                 if not await self._step():
                     await self._wait()
@@ -187,7 +187,7 @@ class Agent:
             pass
 
     def _install_charm(self) -> None:
-        """Give the unit its application's present charm."""
+        """Install the application's current charm on the unit."""
         charm_files.install(self._model.apps[self.unit.app].charm, self.host.charm_folder)
         self._model.upgrade(self.unit)
 
@@ -201,15 +201,15 @@ class Agent:
             self._install_charm()
         if hook.kind == "storage-attached":
             self.host.attach(model.storages.get(hook.storage_id))
-        # From here on the hook counts as begun. After any interruption, it runs again.
+        # Mark the hook as failed until it succeeds, so that it runs again after any interruption.
         unit.seen.failed = hook
         unit.agent = model.status("executing", f"running {hook.name} hook")
         model.touch()
         context = HookContext(_context_id(unit, hook.name), model, unit, facts, hook=hook)
         problem = _problem(await self._execute(context, f"hooks/{hook.name}", settings.hook_seconds))
-        self._reboot_wanted = bool(context.reboot)
+        self._reboot_requested = bool(context.reboot)
         if context.reboot == "now":
-            return  # Not done: nothing is written, and the same hook runs again after the boot.
+            return  # Nothing is committed, and the same hook runs again after the reboot.
         if problem is None:
             try:
                 context.commit()
@@ -254,7 +254,7 @@ class Agent:
         name = context.hook.name if context.hook else dispatch_path.partition("/")[2]
         entry = "dispatch" if (host.charm_folder / "dispatch").exists() else dispatch_path
         if not (host.charm_folder / entry).exists():
-            return 0  # A charm without that hook: Juju skips it.
+            return 0  # Juju skips hooks that the charm does not implement.
 
         def on_line(is_error: bool, line: str) -> None:
             self._log.add(unit.name, "WARNING" if is_error else "INFO", name, line)
@@ -272,7 +272,7 @@ class Agent:
         on_line: Callable[[bool, str], None],
         limit: float,
     ) -> int | str:
-        """Run a program in the charm's folder while its context lasts. Return as _execute does."""
+        """Run a program in the charm directory with this hook context. The result is the same as for _execute."""
         self._context = context
         try:
             process = await self.host.start(argv, env, self.host.charm_inside)
@@ -284,8 +284,8 @@ class Agent:
         if code is None:
             return f"it took longer than {limit:.0f} s and was killed"
         if code == -signal.SIGKILL:
-            # The whole host may be going down. Then this task is about to be cancelled, and until then
-            # it must start nothing else there.
+            # The whole host may be going down. If so, this task is about to be cancelled, and must not start anything
+            # else on the host in the meantime.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_GOING_DOWN_SECONDS):
                     await asyncio.Event().wait()
@@ -299,13 +299,13 @@ class Agent:
         try:
             await self._do_job(job, facts)
         finally:
-            if not job.done.done():  # Its host went down in the middle.
+            if not job.done.done():  # The host went down during the job.
                 job.done.set_result((1, "", f"ERROR {self.unit.name} went down\n"))
 
     async def _do_job(self, job: Job, facts: events.Facts) -> None:
         unit, model = self.unit, self._model
-        what = f"action {job.action.name}" if job.action else "juju-exec commands"
-        unit.agent = model.status("executing", f"running {what}")
+        description = f"action {job.action.name}" if job.action else "juju-exec commands"
+        unit.agent = model.status("executing", f"running {description}")
         model.touch()
         name = job.action.name if job.action else "juju-exec"
         context = HookContext(_context_id(unit, name), model, unit, facts, action=job.action)
@@ -314,7 +314,7 @@ class Agent:
             outcome = await self._execute(context, f"actions/{job.action.name}", model.settings.hook_seconds, job)
         else:
             outcome = await self._run_command(job, context)
-        # As in Juju, the writes of commands count regardless of their exit status. A failed action writes nothing.
+        # As in Juju, a command's writes are committed whatever its exit status, but a failed action's are not.
         if outcome == 0 or (isinstance(outcome, int) and job.action is None):
             try:
                 context.commit()
@@ -322,13 +322,13 @@ class Agent:
                 outcome = str(error)
         self._idle()
         if problem := _problem(outcome):
-            self._log.add(unit.name, "ERROR", "operation", f"{what} failed: {problem}")
+            self._log.add(unit.name, "ERROR", "operation", f"{description} failed: {problem}")
         if not job.done.done():
             code, tail = (outcome, "") if isinstance(outcome, int) else (1, f"ERROR {outcome}\n")
             job.done.set_result((code if code >= 0 else 128 - code, _text(job.out), _text(job.err) + tail))
 
     async def _run_command(self, job: Job, context: HookContext) -> int | str:
-        """Run the commands of a juju-exec in a shell, in a context of this unit. Return as _execute does."""
+        """Run a juju-exec command in a shell with this hook context. The result is the same as for _execute."""
 
         def on_line(is_error: bool, line: str) -> None:
             (job.err if is_error else job.out).append(line)
@@ -340,7 +340,7 @@ class Agent:
         return await self._run(context, words, env, on_line, self._model.settings.hook_seconds)
 
     async def _answer(self, call: tool_wire.Call) -> tool_wire.Answer:
-        """Answer a hook command, or a juju-exec from any process on this host."""
+        """Handle a hook command, or a juju-exec call from any process on this host."""
         if not self._model.reachable:
             return tool_wire.Answer(1, "", f"ERROR {_UNREACHABLE}\n")
         if call.name in ("juju-exec", "juju-run"):
@@ -384,7 +384,7 @@ class Agent:
         self._model.storages.release(storage_id)
 
     async def discard_host(self) -> None:
-        """Remove the host and its disk. Storages that can outlive the unit do."""
+        """Remove the host and its disk, keeping the storage volumes that can outlive the unit."""
         await self.host.kill()
         for storage in self._model.storages.of(self.unit.name):
             self._release_storage(storage.id)
@@ -392,7 +392,7 @@ class Agent:
 
 
 async def stop(*tasks: asyncio.Task[None]) -> None:
-    """Cancel the tasks until they have ended. One cancellation can get lost if a wait ends at the same moment."""
+    """Cancel the tasks repeatedly until they finish. A cancellation can be lost if it races with the end of a wait."""
     pending = {task for task in tasks if not task.done()}
     while pending:
         for task in pending:
@@ -401,7 +401,7 @@ async def stop(*tasks: asyncio.Task[None]) -> None:
 
 
 def _problem(outcome: int | str) -> str | None:
-    """Return what went wrong with a hook, an action or commands, None if nothing did."""
+    """Describe why a hook, action or command failed, or return None if it succeeded."""
     if isinstance(outcome, str):
         return outcome
     return f"killed by signal {-outcome}" if outcome < 0 else f"exit status {outcome}" if outcome else None

@@ -1,6 +1,6 @@
-"""The model's daemon: holds the model's state, runs an agent for each unit, and answers requests on api.socket.
+"""The model's daemon: holds the model's state, runs an agent for each unit and serves requests on api.socket.
 
-A request is one line of JSON, {"verb", "params"}; the answer is one line, {"ok", "result"} or {"ok", "error"}.
+A request is one line of JSON, {"verb", "params"}. The response is one line, {"ok", "result"} or {"ok", "error"}.
 """
 
 from __future__ import annotations
@@ -47,13 +47,13 @@ _REFUSALS = (
 
 
 class Handler(Protocol):
-    """Has a method do_<verb> for each verb, and says when the run is to end."""
+    """Implements each command as a do_<verb> method, and sets `wants_end` when the run should stop."""
 
     wants_end: bool
 
 
 class Daemon:
-    """Owns the agents' tasks. stopping is set by `destroy` and by signals."""
+    """Serves one model and owns the agents' tasks. `stopping` is set by `destroy` and by signals."""
 
     def __init__(self, home: homes.Home, model: Model, lxd_image: Path | None = None) -> None:
         self.home = home
@@ -64,17 +64,17 @@ class Daemon:
         self.instance_hosts = HostLauncher(home, self.model.topology, self.network)
         self.cloud = Cloud(self.instance_hosts, CloudLog(home.cloud_log))
         self.stopping = asyncio.Event()
-        self.changed = asyncio.Event()  # Set at the next change of the model. Then there is a new one.
+        self.changed = asyncio.Event()  # Set and replaced on each change to the model.
         self.lxd = Server(home, lxd_image) if lxd_image else None
         self.preloaded: list[str] = []
         self._fork_server: asyncio.subprocess.Process | None = None
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._next_status: dict[str, float] = {}
-        self._forgotten_at: dict[str, float] = {}  # When a unit that was removed by force is not named any more.
-        self._cut_off_at: dict[str, float] = {}  # When a dying unit's time for its last hooks is over.
+        self._forgotten_at: dict[str, float] = {}  # When each forcibly removed unit disappears from the model.
+        self._cut_off_at: dict[str, float] = {}  # The deadline for each dying unit's final hooks.
 
     async def run(self, make_verbs: Callable[[Daemon], Handler], preload: str = "") -> None:
-        """Serve until told to stop. When this process ends, its namespaces and all that runs in them end, too."""
+        """Serve until asked to stop. When this process exits, its namespaces and everything in them are destroyed."""
         if preload:
             self.preloaded = preload.split(",")
             await self._start_fork_server(preload)
@@ -99,7 +99,7 @@ class Daemon:
         server.close()
         cloud_listener.close()
         if ticking.done():
-            ticking.result()  # It never ends but by an error, which must be seen.
+            ticking.result()  # The task only finishes on an error, so propagate it.
 
     async def _start_fork_server(self, modules: str) -> None:
         with homes.listen(self.home.fork_socket) as listener:
@@ -117,13 +117,13 @@ class Daemon:
         return self.agents[unit.name]
 
     def start_agent(self, unit: Unit) -> None:
-        place = (self.home, unit.machine, unit.name, self.network)
-        agent = Agent(self.model, unit, Container(*place, self.lxd) if self.lxd else Host(*place), self.log)
+        host_args = (self.home, unit.machine, unit.name, self.network)
+        agent = Agent(self.model, unit, Container(*host_args, self.lxd) if self.lxd else Host(*host_args), self.log)
         self.agents[unit.name] = agent
         self._tasks[unit.name] = asyncio.create_task(self._supervise(agent))
 
     async def _supervise(self, agent: Agent) -> None:
-        """The agent's task: serve the unit, then discard its host. A bug of ours shows in the unit's status."""
+        """Run a unit's agent, then discard its host. A bug in the agent is reported in the unit's status."""
         unit = agent.unit
         while True:
             try:
@@ -131,7 +131,7 @@ class Daemon:
                 break
             except asyncio.CancelledError:
                 raise
-            except Exception as error:  # noqa: BLE001 - A bug here must become a visible state of that unit, not a silent end.
+            except Exception as error:  # noqa: BLE001 - A bug must show up in the unit's status.
                 text = "".join(traceback.format_exception(error))
                 self.log.add(unit.name, "ERROR", "agent", text)
                 unit.agent = self.model.status("failed", f"agent: {error!r}")
@@ -145,15 +145,15 @@ class Daemon:
         self.model.remove_unit(unit, orderly=True)
 
     async def drop_agent(self, unit: Unit, named_seconds: float) -> None:
-        """Remove a unit by force: kill its host without any hook, and return when the host is down.
+        """Forcibly remove a unit: kill its host without running any hook, and wait until the host is down.
 
-        As in Juju, goal-state and status still show the unit as dying for the given time. No hook follows after it.
+        As in Juju, goal-state and status still list the unit as dying for `named_seconds`. No hook runs after that.
         """
         agent, task = self.agents.pop(unit.name, None), self._tasks.pop(unit.name, None)
         if agent is None or task is None:
-            return  # It is going away already.
+            return  # The unit is already being removed.
         if agent.host.pid:
-            # First of all the machine dies, while its agent may be in the middle of a hook.
+            # Kill the machine first, even if its agent is in the middle of a hook.
             with contextlib.suppress(ProcessLookupError):
                 os.kill(agent.host.pid, signal.SIGKILL)
         await agents.stop(task)
@@ -166,14 +166,14 @@ class Daemon:
         await self.network.disconnect(unit.machine)
 
     def _forget_removed(self) -> None:
-        """Drop the units that were removed by force and have been shown for long enough."""
+        """Drop forcibly removed units once they have been listed for long enough."""
         now = asyncio.get_running_loop().time()
-        for gone in [u for u in self.model.units() if self._forgotten_at.get(u.name, now + 1) <= now]:
-            del self._forgotten_at[gone.name]
-            self.model.remove_unit(gone, orderly=False)
+        for expired_unit in [u for u in self.model.units() if self._forgotten_at.get(u.name, now + 1) <= now]:
+            del self._forgotten_at[expired_unit.name]
+            self.model.remove_unit(expired_unit, orderly=False)
 
     def _cut_off_late_units(self, now: float) -> None:
-        """End the dying units that Juju does not wait for any longer. Their agents then discard their hosts."""
+        """Kill the dying units that Juju no longer waits for. Their agents then discard the hosts."""
         for name, agent in self.agents.items():
             if agent.unit.seen.removed or not self.model.reachable or not self.model.may_cut_off(agent.unit):
                 continue
@@ -183,12 +183,12 @@ class Daemon:
                 self.power_cut([agent])
 
     def power_cut(self, agents: list[Agent]) -> None:
-        """Kill these hosts at once. Their agents then boot them again."""
-        up = [a for a in agents if a.host.pid]
-        for agent in up:
+        """Kill these hosts simultaneously. Their agents then boot them again."""
+        running_agents = [a for a in agents if a.host.pid]
+        for agent in running_agents:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(agent.host.pid, signal.SIGKILL)
-        for agent in up:  # A client that asks now must not see the model as settled.
+        for agent in running_agents:  # A client that asks now must not see the model as settled.
             agent.unit.alive = False
             agent.unit.agent = self.model.status("lost", "its host went down")
         self.model.touch()
@@ -226,8 +226,8 @@ class Daemon:
         try:
             async with asyncio.timeout(10):
                 request = json.loads(await reader.readline())
-            answer = await self._handle(verbs, request["verb"], request.get("params", {}))
-            writer.write(json.dumps(answer).encode() + b"\n")
+            response = await self._handle(verbs, request["verb"], request.get("params", {}))
+            writer.write(json.dumps(response).encode() + b"\n")
             async with asyncio.timeout(10):
                 await writer.drain()
         except (TimeoutError, ConnectionError, ValueError, KeyError):
@@ -245,6 +245,6 @@ class Daemon:
             return {"ok": True, "result": await handler(**params)}
         except _REFUSALS as error:
             return {"ok": False, "error": str(error)}
-        except Exception as error:  # noqa: BLE001 - Report a bug of ours to the client, and keep the model running.
+        except Exception as error:  # noqa: BLE001 - Report the bug to the client, and keep the model running.
             self.log.add("", "ERROR", "daemon", traceback.format_exc())
             return {"ok": False, "error": f"localjuju failed: {error!r} (see debug-log)"}

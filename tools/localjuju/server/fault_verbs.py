@@ -1,4 +1,4 @@
-"""Carries out the daemon's commands that cause faults, and those that end them."""
+"""The daemon's commands for injecting faults and recovering from them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from localjuju.state.model import Refused
 
 
 class FaultVerbs:
-    """A part of `localjuju.server.verbs.Verbs`."""
+    """A mixin for `localjuju.server.verbs.Verbs`."""
 
     _daemon: Daemon
 
@@ -16,7 +16,7 @@ class FaultVerbs:
         return {"killed": await self._daemon.agent(unit).host.manage("kill", "--kill-whom=main", "--signal=SIGKILL")}
 
     async def do_pause(self, unit: str, only_services: bool = False) -> dict[str, list[str]]:
-        """With `only_services`, an LXD container can still run hooks. A reboot ends that pause."""
+        """Suspend a unit. With `only_services`, an LXD container can still run hooks, and a reboot ends the pause."""
         host = self._daemon.agent(unit).host
         return {"paused": await (host.manage("freeze") if only_services else host.freeze())}
 
@@ -50,12 +50,12 @@ class FaultVerbs:
         model.app(model.unit(unit).app).preferred_leader = unit
 
     async def do_stop_juju(self) -> None:
-        """Take Juju's API away from all agents."""
+        """Make Juju's API unreachable for all agents."""
         self._daemon.model.reachable = False
         self._daemon.model.touch()
 
     async def do_start_juju(self) -> None:
-        """Give the API back. As in Juju, the agents have restarted because they lost it."""
+        """Make Juju's API reachable again. As in Juju, losing the connection has restarted the agents."""
         if not self._daemon.model.reachable:
             for unit in self._daemon.model.units():
                 unit.seen.restart_agent()

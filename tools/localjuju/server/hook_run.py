@@ -13,7 +13,7 @@ from localjuju.hosts.host import Host
 
 
 def environment(context: HookContext, host: Host, dispatch_path: str) -> dict[str, str]:
-    """Return a hook's environment. It inherits nothing: OPERATOR_DISPATCH, for one, would make ops exit at once."""
+    """Return a hook's environment. Nothing is inherited: OPERATOR_DISPATCH, for example, would make ops exit early."""
     model, unit, hook, action = context.model, context.unit, context.hook, context.action
     values = {
         "PATH": f"{host.tools_inside}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -71,7 +71,7 @@ def environment(context: HookContext, host: Host, dispatch_path: str) -> dict[st
 
 
 def task_environment(name: str, task_id: str) -> dict[str, str]:
-    """Return what an action gets in addition. To Juju, `juju exec` is an action too."""
+    """Return the additional variables for an action. Juju also treats `juju exec` as an action."""
     return {"JUJU_ACTION_NAME": name, "JUJU_ACTION_UUID": task_id, "JUJU_ACTION_TAG": f"action-{task_id}"}
 
 
@@ -88,13 +88,13 @@ async def run(
 ) -> int | None:
     """Wait for the process to exit, and pass each line of its output to on_line(is_stderr, line).
 
-    Returns the exit code (negative for a signal), or None if it was too slow and got killed.
+    Returns the exit status (negative for a signal), or None if the process timed out and was killed.
     """
     assert process.stdout
     assert process.stderr
     readers = [
-        asyncio.create_task(_lines(process.stdout, functools.partial(on_line, False))),
-        asyncio.create_task(_lines(process.stderr, functools.partial(on_line, True))),
+        asyncio.create_task(_read_lines(process.stdout, functools.partial(on_line, False))),
+        asyncio.create_task(_read_lines(process.stderr, functools.partial(on_line, True))),
     ]
     code: int | None = None
     try:
@@ -107,18 +107,18 @@ async def run(
             with contextlib.suppress(ProcessLookupError):
                 process.kill()
             await process.wait()
-        # A child left in the background may keep the pipes open for ever; what came until now is enough.
-        _, late = await asyncio.wait(readers, timeout=1)
-        for reader in late:
+        # A background child may keep the pipes open indefinitely, so settle for the output received so far.
+        _, unfinished = await asyncio.wait(readers, timeout=1)
+        for reader in unfinished:
             reader.cancel()
     return code
 
 
-async def _lines(stream: asyncio.StreamReader, on_line: Callable[[str], None]) -> None:
+async def _read_lines(stream: asyncio.StreamReader, on_line: Callable[[str], None]) -> None:
     while True:
         try:
             line = await stream.readline()
-        except ValueError:  # A line longer than the limit: it is dropped, the rest goes on.
+        except ValueError:  # The line exceeds the limit. Drop it and continue.
             continue
         if not line:
             return

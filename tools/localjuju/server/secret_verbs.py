@@ -1,6 +1,6 @@
-"""Carries out the daemon's commands for secrets. The user may look at all secrets, and change only the user's own.
+"""The daemon's secret commands. The user can view any secret, but can only change user secrets.
 
-The parameter `secret` is a secret's URI, its id, or the name of a secret of the user.
+The `secret` parameter is a secret's URI or id, or the name of a user secret.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from localjuju.state.secret_store import NO_RELATION, USER, Secret
 
 
 class SecretVerbs:
-    """A part of `localjuju.server.verbs.Verbs`."""
+    """A mixin for `localjuju.server.verbs.Verbs`."""
 
     _daemon: Daemon
 
     async def do_add_secret(self, name: str, content: dict[str, str], info: str = "") -> str:
-        """Add a secret of the user, and return its URI."""
+        """Add a user secret and return its URI."""
         model, secret_id = self._daemon.model, secret_store.new_id()
         self._check_name(name)
         model.secrets.add(
@@ -34,25 +34,25 @@ class SecretVerbs:
     async def do_update_secret(
         self, secret: str, content: dict[str, str], info: str = "", name: str = "", auto_prune: bool = False
     ) -> None:
-        model, found, parsed = self._daemon.model, self._own_secret(secret), secret_store.parse_content(content)
-        if name and name != found.label:
+        model, record, parsed = self._daemon.model, self._user_secret(secret), secret_store.parse_content(content)
+        if name and name != record.label:
             self._check_name(name)
-        found.is_pruned |= auto_prune
-        model.secrets.update(found.id, USER, False, parsed, model.clock(), label=name, description=info)
+        record.is_pruned |= auto_prune
+        model.secrets.update(record.id, USER, False, parsed, model.clock(), label=name, description=info)
         model.touch()
 
     async def do_remove_secret(self, secret: str, revision: int | None = None) -> None:
-        self._daemon.model.secrets.remove(self._own_secret(secret).id, USER, False, revision)
+        self._daemon.model.secrets.remove(self._user_secret(secret).id, USER, False, revision)
         self._daemon.model.touch()
 
     async def do_grant_secret(self, secret: str, apps: list[str]) -> None:
-        found = self._own_secret(secret)
-        found.grants |= {(self._daemon.model.app(app).name, NO_RELATION) for app in apps}
+        record = self._user_secret(secret)
+        record.grants |= {(self._daemon.model.app(app).name, NO_RELATION) for app in apps}
 
     async def do_revoke_secret(self, secret: str, apps: list[str]) -> None:
-        found = self._own_secret(secret)
+        record = self._user_secret(secret)
         for app in apps:
-            found.revoke(self._daemon.model.app(app).name)
+            record.revoke(self._daemon.model.app(app).name)
 
     async def do_secrets(self, owner: str = "") -> dict[str, Any]:
         """Return what `juju secrets` prints. `owner` is a tag, such as application-web."""
@@ -63,30 +63,30 @@ class SecretVerbs:
         self, secret: str, reveal: bool = False, revision: int | None = None, revisions: bool = False
     ) -> dict[str, Any]:
         """Return what `juju show-secret` prints."""
-        model, found = self._daemon.model, self._secret(secret)
-        shape = _summary(found)
+        model, record = self._daemon.model, self._secret(secret)
+        shape = _summary(record)
         if reveal:
-            if (number := revision or found.latest) not in found.revisions:
-                raise Refused(f'secret "{found.id}" revision {number} not found')
+            if (number := revision or record.latest) not in record.revisions:
+                raise Refused(f'secret "{record.id}" revision {number} not found')
             shape |= {
-                "checksum": _checksum(found.revisions[max(found.revisions)]),
-                "content": {"Data": found.revisions[number]},
+                "checksum": _checksum(record.revisions[max(record.revisions)]),
+                "content": {"Data": record.revisions[number]},
             }
         if revisions:
-            times = {number: _time(found.created[number]) for number in found.revisions}
+            times = {number: _time(record.created[number]) for number in record.revisions}
             shape["revisions"] = [
                 {"revision": number, "backend": "internal", "created": time, "updated": time}
                 for number, time in times.items()
             ]
-        if found.grants:
-            shape["access"] = [_access(model, *grant) for grant in sorted(found.grants)]
-        return {found.id: shape}
+        if record.grants:
+            shape["access"] = [_access(model, *grant) for grant in sorted(record.grants)]
+        return {record.id: shape}
 
     def _secret(self, reference: str) -> Secret:
         store = self._daemon.model.secrets
         return store.by_label(reference, USER) or store.get(reference)
 
-    def _own_secret(self, reference: str) -> Secret:
+    def _user_secret(self, reference: str) -> Secret:
         return self._daemon.model.secrets.managed(self._secret(reference).id, USER, False)
 
     def _check_name(self, name: str) -> None:

@@ -1,4 +1,4 @@
-"""Carries out the daemon's commands that run a task on a unit: an action, or a command in a hook context."""
+"""The daemon's commands that run a task on a unit: an action, or a command in a hook context."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from localjuju.state.model import Refused
 
 
 class TaskVerbs:
-    """A part of `localjuju.server.verbs.Verbs`."""
+    """A mixin for `localjuju.server.verbs.Verbs`."""
 
     _daemon: Daemon
     _operations = 0
@@ -33,31 +33,31 @@ class TaskVerbs:
         typed: bool = False,
         wait_seconds: float = 60.0,
     ) -> dict[str, Any]:
-        """Run an action. Unless `typed`, all parameters are text, and get the types that actions.yaml names."""
-        found = self._daemon.agent(unit).unit
+        """Run an action. Unless `typed` is set, parameters are strings to convert to the types in actions.yaml."""
+        target_unit = self._daemon.agent(unit).unit
         try:
-            values = actions.parameters(found.charm.actions, action, params or {}, typed=typed)
+            values = actions.parameters(target_unit.charm.actions, action, params or {}, typed=typed)
         except actions.BadParameters as error:
             raise Refused(str(error)) from None
-        return await self._task(found, ActionRun(self._next_task(), action, values), "", wait_seconds)
+        return await self._run_task(target_unit, ActionRun(self._next_task_id(), action, values), "", wait_seconds)
 
     async def do_exec(self, unit: str, command: str, wait_seconds: float = 300.0) -> dict[str, Any]:
-        """Let a shell run a command line in a context of the unit, as juju-exec does there."""
-        return await self._task(
-            self._daemon.agent(unit).unit, ActionRun(self._next_task(), "", {}), command, wait_seconds
+        """Run a shell command in the unit's hook context, like juju-exec on its host."""
+        return await self._run_task(
+            self._daemon.agent(unit).unit, ActionRun(self._next_task_id(), "", {}), command, wait_seconds
         )
 
-    def _next_task(self) -> str:
+    def _next_task_id(self) -> str:
         self._operations += 1
         return str(self._operations)
 
-    async def _task(self, unit: Unit, run: ActionRun, command: str, wait_seconds: float) -> dict[str, Any]:
-        """Return the result in Juju's shape. Its status is `running` if the task has not ended in time."""
+    async def _run_task(self, unit: Unit, run: ActionRun, command: str, wait_seconds: float) -> dict[str, Any]:
+        """Run a task and return its result in Juju's format. The status is `running` if the wait timed out."""
         done: asyncio.Future[tuple[int, str, str]] = asyncio.get_running_loop().create_future()
         enqueued = self._daemon.model.clock()
         self._daemon.agents[unit.name].submit(Job(None if command else run, command, done, run.id))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_seconds):
                 await done
-        ended = done.result() if done.done() and not done.cancelled() else None
-        return {unit.name: view.task(unit, run, ended, (enqueued, self._daemon.model.clock()))}
+        outcome = done.result() if done.done() and not done.cancelled() else None
+        return {unit.name: view.task(unit, run, outcome, (enqueued, self._daemon.model.clock()))}

@@ -1,4 +1,4 @@
-"""Carries out the daemon's commands on the model and its hosts, each in one method. Parameters and results are JSON."""
+"""The daemon's commands, one method each. Parameters and results are JSON values."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _SETTINGS = {
 
 
 class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
-    """The daemon's commands. The method do_<verb> carries out <verb>."""
+    """The daemon's commands. Each is implemented by a method named do_<verb>."""
 
     def __init__(self, daemon: Daemon) -> None:
         self._daemon = daemon
@@ -49,7 +49,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         return {"revision": model.revision, "uuid": model.uuid, **options}
 
     async def do_changed(self, revision: int, wait_seconds: float = 10.0) -> dict[str, Any]:
-        """Return the model as soon as it has another revision, or after this time."""
+        """Return the model's state as soon as its revision differs from `revision`, or after `wait_seconds`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_seconds):
                 while self._model.revision == revision:
@@ -63,7 +63,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
     # Applications and units
 
     async def do_upload_charm(self, path: str) -> dict[str, str]:
-        """Keep a charm for later. Return its URL, which `deploy` and `refresh` take in place of a path."""
+        """Store a charm and return its URL, which `deploy` and `refresh` accept in place of a path."""
         charm = await asyncio.to_thread(self._stage, path)
         url = f"local:{charm.name}-{charm.revision}"
         self._uploaded[url] = charm
@@ -83,12 +83,12 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         charm = await asyncio.to_thread(self._stage, path)
         app = self._model.add_app(name or charm.name, charm, config or {}, bind or {}, storage)
         try:
-            added = self._add_units(app.name, units, extra_address, attach_storage)
+            unit_names = self._add_units(app.name, units, extra_address, attach_storage)
         except (Refused, storages.BadStorage):
             if not app.units:
                 del self._model.apps[app.name]
             raise
-        return {"application": app.name, "units": added}
+        return {"application": app.name, "units": unit_names}
 
     def _stage(self, path: str) -> charm_files.Charm:
         if path in self._uploaded:
@@ -130,28 +130,28 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
     async def do_remove_unit(
         self, units: list[str], force: bool = False, no_wait: bool = False, destroy_storage: bool = False
     ) -> dict[str, Any]:
-        """Remove units. A storage that can outlive its unit does, unless `destroy_storage` is true."""
+        """Remove units. Storage volumes that can outlive their unit are kept unless `destroy_storage` is true."""
         if no_wait and not force:
             raise Refused("--no-wait without --force not valid")
-        found = [self._model.unit(name) for name in units]
+        target_units = [self._model.unit(name) for name in units]
         for storage in self._model.storages.known.values():
             storage.destroy_with_unit |= destroy_storage and storage.unit in units
         if force:
             named_seconds = 0.0 if no_wait else self._model.settings.forced_removal_seconds
-            # Remove all of them at once, so that none of them sees another one leave.
-            await asyncio.gather(*(self._daemon.drop_agent(unit, named_seconds) for unit in found))
+            # Remove them concurrently, so that none of them sees another depart.
+            await asyncio.gather(*(self._daemon.drop_agent(unit, named_seconds) for unit in target_units))
         else:
-            for unit in found:
+            for unit in target_units:
                 self._model.start_dying(unit)
-        return {"units": [u.name for u in found]}
+        return {"units": [u.name for u in target_units]}
 
     async def do_remove_application(
         self, app: str, force: bool = False, destroy_storage: bool = False
     ) -> dict[str, Any]:
         """Remove all units, and then the application."""
-        found = self._model.app(app)
-        units = list(found.units)
-        self._model.remove_app(found)
+        application = self._model.app(app)
+        units = list(application.units)
+        self._model.remove_app(application)
         if units:
             await self.do_remove_unit(units, force=force, destroy_storage=destroy_storage)
         return {"units": units}
@@ -184,8 +184,8 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         return view.storage(self._model)
 
     async def do_attach_storage(self, unit: str, ids: list[str]) -> None:
-        found = self._model.unit(unit)
-        self._model.attach(found, ids)
+        target_unit = self._model.unit(unit)
+        self._model.attach(target_unit, ids)
 
     async def do_detach_storage(self, ids: list[str]) -> None:
         for storage in ids:
@@ -201,16 +201,16 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         self._model.touch()
 
     async def do_resolve(self, unit: str, retry: bool = True) -> None:
-        found, agent = self._unit_and_agent(unit)
-        failed = found.seen.failed
-        if not found.hook_error or failed is None:
-            raise Refused(f'unit "{found.name}" is not in error')
-        if found.agent.current == "executing":
-            raise Refused(f'unit "{found.name}" is retrying {failed.name} right now')
+        target_unit, agent = self._unit_and_agent(unit)
+        failed = target_unit.seen.failed
+        if not target_unit.hook_error or failed is None:
+            raise Refused(f'unit "{target_unit.name}" is not in error')
+        if target_unit.agent.current == "executing":
+            raise Refused(f'unit "{target_unit.name}" is retrying {failed.name} right now')
         if retry:
             agent.retry_now()
         else:
-            agent.settle(failed, self._model.facts(found))
+            agent.settle(failed, self._model.facts(target_unit))
             self._model.touch()
 
     def _unit_and_agent(self, name: str) -> tuple[Unit, Agent]:
@@ -222,29 +222,32 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
     async def do_config(
         self, app: str, changes: dict[str, str] | None = None, reset: list[str] | None = None
     ) -> dict[str, Any]:
-        found = self._model.app(app)
+        application = self._model.app(app)
         if changes or reset:
-            self._model.set_config(found, changes or {}, reset or [])
-        effective = configs.effective(found.charm.options, found.settings)
+            self._model.set_config(application, changes or {}, reset or [])
+        effective = configs.effective(application.charm.options, application.settings)
         return {
             "application": app,
-            "charm": found.charm.name,
+            "charm": application.charm.name,
             "settings": {
                 key: {
                     "description": spec.get("description", ""),
                     "type": spec.get("type", "string"),
-                    "source": "user" if key in found.settings else "default" if key in effective else "unset",
+                    "source": "user" if key in application.settings else "default" if key in effective else "unset",
                     **({"value": effective[key]} if key in effective else {}),
                     **({"default": spec["default"]} if "default" in spec else {}),
                 }
-                for key, spec in found.charm.options.items()
+                for key, spec in application.charm.options.items()
             },
         }
 
     async def do_model_config(
         self, changes: dict[str, str] | None = None, reset: list[str] | None = None, only_known: bool = True
     ) -> dict[str, Any]:
-        """Change the model's times, and return all settings. Other settings of Juju are kept, and have no effect."""
+        """Update the model's settings and return all of them.
+
+        Only the durations have an effect. Other keys are rejected, or just stored if `only_known` is false.
+        """
         settings = self._model.settings
         for key, value in (changes or {}).items():
             if key in _SETTINGS:
@@ -294,14 +297,14 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         return {"space": name, "subnet": str(subnet.cidr)}
 
     async def do_add_address(self, unit: str, cidr: str) -> dict[str, str]:
-        found, agent = self._unit_and_agent(unit)
-        device, address = self._model.topology.add_address(found.machine, cidr)
+        target_unit, agent = self._unit_and_agent(unit)
+        device, address = self._model.topology.add_address(target_unit.machine, cidr)
         if agent.host.pid:
-            await self._daemon.network.sync_devices(found.machine, agent.host.pid)
+            await self._daemon.network.sync_devices(target_unit.machine, agent.host.pid)
         self._model.touch()
         return {"interface": device.name, "address": str(address), "space": device.subnet.space}
 
-    # Looking
+    # Inspection
 
     async def do_status(self) -> dict[str, Any]:
         return view.status(self._model)
@@ -316,13 +319,13 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         return {"last": records[-1].number if records else since, "lines": [r.line() for r in records]}
 
     async def do_enter(self, unit: str) -> dict[str, int]:
-        """Return the first process of the unit's host, as numbered inside the run. `exec` enters that host."""
-        found, agent = self._unit_and_agent(unit)
+        """Return the init pid of the unit's host, in the run's pid namespace. `exec` uses it to enter the host."""
+        target_unit, agent = self._unit_and_agent(unit)
         if not agent.host.pid:
-            raise Refused(f"{found.name}'s host is not up (yet)")
+            raise Refused(f"{target_unit.name}'s host is not up (yet)")
         return {"pid": agent.host.pid}
 
-    # The cloud beside the model
+    # The simulated cloud
 
     async def do_cloud(self) -> dict[str, Any]:
         """Return the address of the cloud, as units reach it, and its instances."""
@@ -333,7 +336,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         return list(cloud_log.read(self._daemon.home.cloud_log))
 
     async def do_enter_instance(self, instance: str) -> dict[str, int]:
-        """Return the same as `enter`, for an instance by its id."""
+        """Like `enter`, but for a cloud instance."""
         pid = self._daemon.instance_hosts.pid(instance)
         if not pid:
             raise Refused(f"instance {instance} does not exist, or its host is not up (yet)")
@@ -343,26 +346,26 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
 
     async def do_update_status(self, unit: str) -> None:
         """Run update-status now, without waiting for its interval."""
-        found, agent = self._unit_and_agent(unit)
-        found.status_updates += 1
+        target_unit, agent = self._unit_and_agent(unit)
+        target_unit.status_updates += 1
         agent.poke()
 
     async def do_busy(self) -> dict[str, str]:
-        """Return the units that have something to do, and what that is. Empty when the model has settled."""
-        doing: dict[str, str] = {}
+        """Return a description of the pending work for each busy unit or application. Empty once the model settles."""
+        pending_work: dict[str, str] = {}
         for app in self._model.apps.values():
             if app.units and app.lease.holder not in app.units:
                 # leader-elected is still to come, after the lease of a removed unit has expired.
-                doing[app.name] = (
+                pending_work[app.name] = (
                     f"no leader until the lease of {app.lease.holder} expires" if app.lease.holder else "no leader yet"
                 )
         for unit in self._model.units():
             hook = events.next_hook(unit.seen, self._model.facts(unit))
             if unit.agent.current != "idle":
-                doing[unit.name] = unit.agent.message or unit.agent.current
+                pending_work[unit.name] = unit.agent.message or unit.agent.current
             elif hook is not None:
-                doing[unit.name] = f"{hook.name} is next"
+                pending_work[unit.name] = f"{hook.name} is next"
             elif unit.dying:
-                # It has no hook left. But if it leads, leader-elected will run on another unit after it is gone.
-                doing[unit.name] = "is being removed"
-        return doing
+                # It has no hooks left, but if it is the leader, leader-elected will run elsewhere once it is gone.
+                pending_work[unit.name] = "is being removed"
+        return pending_work

@@ -1,4 +1,4 @@
-"""Formats the model like Juju's commands: status as JSON and text, show-unit, and action results. Pure."""
+"""Formats the model like Juju's commands: status as JSON and text, show-unit, and action results. No I/O."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from localjuju.state.entities import Application, Status, Unit
 from localjuju.state.model import Model
 
 
-def _when(moment: float) -> str:
+def _format_time(moment: float) -> str:
     return time.strftime("%d %b %Y %H:%M:%SZ", time.gmtime(moment))
 
 
 def _status(status: Status) -> dict[str, str]:
-    shape = {"current": status.current, "since": _when(status.since)}
+    shape = {"current": status.current, "since": _format_time(status.since)}
     return shape | ({"message": status.message} if status.message else {})
 
 
@@ -46,31 +46,33 @@ def status(model: Model) -> dict[str, Any]:
 def storage(model: Model) -> dict[str, Any]:
     """Return what `juju storage --format json` prints, {} if there is no storage."""
     shapes: dict[str, dict[str, Any]] = {"storage": {}, "filesystems": {}}
-    for one in model.storages.known.values():
-        status = {"current": "attached" if one.unit else "detached", "since": ""}
-        shape = {"life": "dying" if one.is_detaching else "alive", "status": status}
-        units = {one.unit: {"location": one.location}} if one.unit else {}
+    for volume in model.storages.known.values():
+        status = {"current": "attached" if volume.unit else "detached", "since": ""}
+        shape = {"life": "dying" if volume.is_detaching else "alive", "status": status}
+        units = {volume.unit: {"location": volume.location}} if volume.unit else {}
         kind = {"kind": "filesystem", "persistent": False}  # Juju reports that only for volumes.
-        shapes["storage"][one.id] = {**shape, **kind, "attachments": {"units": units}}
-        number = one.id.partition("/")[2]
-        shapes["filesystems"][number] = {**shape, "storage": one.id, "pool": one.pool, "size": one.mebibytes}
+        shapes["storage"][volume.id] = {**shape, **kind, "attachments": {"units": units}}
+        number = volume.id.partition("/")[2]
+        shapes["filesystems"][number] = {**shape, "storage": volume.id, "pool": volume.pool, "size": volume.mebibytes}
     return shapes if model.storages.known else {}
 
 
 def storage_text(shape: dict[str, Any]) -> str:
     """Return what `juju storage` prints, made from the JSON form."""
     rows: list[tuple[str, ...]] = [("Unit", "Storage ID", "Type", "Pool", "Size", "Status")]
-    for system in shape.get("filesystems", {}).values():
-        one = shape["storage"][system["storage"]]
-        owner = next(iter(one["attachments"]["units"]), "")
-        size = f"{system['size'] / 1024:.1f} GiB"
-        rows.append((owner, system["storage"], one["kind"], system["pool"], size, one["status"]["current"]))
+    for filesystem in shape.get("filesystems", {}).values():
+        volume = shape["storage"][filesystem["storage"]]
+        owner = next(iter(volume["attachments"]["units"]), "")
+        size = f"{filesystem['size'] / 1024:.1f} GiB"
+        rows.append(
+            (owner, filesystem["storage"], volume["kind"], filesystem["pool"], size, volume["status"]["current"])
+        )
     return _table(rows) if len(rows) > 1 else "No storage to display.\n"
 
 
 def _machine(model: Model, unit: Unit) -> dict[str, Any]:
-    cards = model.topology.devices.get(unit.machine, [])
-    addresses = [str(a.ip) for d in cards for a in d.addresses]
+    devices = model.topology.devices.get(unit.machine, [])
+    addresses = [str(a.ip) for d in devices for a in d.addresses]
     state = Status("started", "", unit.agent.since) if unit.alive else Status("pending", "", unit.agent.since)
     return {
         "juju-status": _status(state) | {"version": model.juju.number},
@@ -87,7 +89,7 @@ def _machine(model: Model, unit: Unit) -> dict[str, Any]:
                 "space": d.subnet.space,
                 "is-up": unit.alive,
             }
-            for d in cards
+            for d in devices
         },
     }
 
@@ -145,16 +147,20 @@ def _unit(model: Model, unit: Unit) -> dict[str, Any]:
 
 
 def task(unit: Unit, run: ActionRun, ended: tuple[int, str, str] | None, times: tuple[float, float]) -> dict[str, Any]:
-    """Return what `juju run` and `juju exec` print of one task. `ended`: its exit status and output, None before."""
+    """Return one task as `juju run` and `juju exec` print it.
+
+    `ended` is the task's exit status, stdout and stderr, or None if it is still running.
+    """
     shape: dict[str, Any] = {"id": run.id, "unit": unit.name, "results": {}, "log": [text for _, text in run.log]}
     shape["log-times"] = [moment for moment, _ in run.log]
     if ended is None:
         return shape | {"status": "running", "message": f"the agent is {unit.agent.current}: {unit.agent.message}"}
     code, out, err = ended
-    printed = {key: text for key, text in (("stdout", out), ("stderr", err)) if text}
-    shape["results"] = {**run.results, "return-code": code, **printed}
-    shape["timing"] = {"enqueued": _when(times[0]), "completed": _when(times[1])}
-    # As in Juju, a command is completed with any exit status. An action's exit status hides its own message.
+    output = {key: text for key, text in (("stdout", out), ("stderr", err)) if text}
+    shape["results"] = {**run.results, "return-code": code, **output}
+    shape["timing"] = {"enqueued": _format_time(times[0]), "completed": _format_time(times[1])}
+    # As in Juju, a command counts as completed whatever its exit status. A nonzero status overrides an action's
+    # message.
     failure = f"exit status {code}" if code and run.name else run.failure
     return shape | ({"status": "completed"} if failure is None else {"status": "failed", "message": failure})
 
@@ -236,10 +242,10 @@ def text(shape: dict[str, Any]) -> str:
             )
         )
         for unit, u in app["units"].items():
-            doing = u["juju-status"].get("message", "")
+            agent_message = u["juju-status"].get("message", "")
             message = u["workload-status"].get("message", "") or ""
-            if doing and u["juju-status"]["current"] == "executing":
-                message = f"({doing.removeprefix('running ')}) {message}".rstrip()
+            if agent_message and u["juju-status"]["current"] == "executing":
+                message = f"({agent_message.removeprefix('running ')}) {message}".rstrip()
             agent = "dying" if u["juju-status"].get("life") == "dying" else u["juju-status"]["current"]
             units.append(
                 (

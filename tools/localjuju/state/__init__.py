@@ -1,1 +1,1 @@
-"""What Juju's controller would store about a model, and the rules for changing it. No I/O."""
+"""The model state that Juju's controller would store, and the rules for changing it. No I/O."""

@@ -1,4 +1,4 @@
-"""Checks the parameters of an action against the parts of actions.yaml's schema that are in common use. Pure."""
+"""Validates action parameters against the commonly used parts of the actions.yaml schema. No I/O."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def parameters(
 ) -> dict[str, Any]:
     """Return the typed parameters, with defaults. Raises BadParameters.
 
-    Unless they are given as typed values, they are text, and a key such as `a.b` is nested.
+    Unless `typed` is set, the values are strings to be converted, and a key such as `a.b` creates a nested map.
     """
     if name not in actions:
         raise BadParameters(f'action "{name}" not defined; known: {", ".join(sorted(actions)) or "none"}')
@@ -57,8 +57,8 @@ def _check(name: str, spec: Mapping[str, Any], properties: Mapping[str, Any], va
     for key, value in values.items():
         rule = properties.get(key) or {}
         types = _TYPES.get(rule.get("type", ""))
-        wrong = types and (not isinstance(value, types) or (isinstance(value, bool) and bool not in types))
-        if wrong:
+        has_wrong_type = types and (not isinstance(value, types) or (isinstance(value, bool) and bool not in types))
+        if has_wrong_type:
             raise BadParameters(f"{key} must be {rule['type']}, got {value!r}")
         if "enum" in rule and value not in rule["enum"]:
             raise BadParameters(f"{key} must be one of {', '.join(map(str, rule['enum']))}, got {value!r}")

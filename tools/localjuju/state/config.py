@@ -1,4 +1,4 @@
-"""Parses an application's options by the types in config.yaml, and adds the defaults. Pure."""
+"""Parses an application's options by the types in config.yaml, and adds the defaults. No I/O."""
 
 from __future__ import annotations
 
@@ -35,13 +35,13 @@ def parse(options: Mapping[str, Mapping[str, Any]], key: str, value: str) -> Any
 
 
 def kept(options: Mapping[str, Mapping[str, Any]], settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings that another charm with these options takes over: those of the same name and type."""
-    found = {}
+    """Return the settings that carry over to a charm with these options: those with the same name and type."""
+    compatible = {}
     for key, value in settings.items():
         with contextlib.suppress(BadOption):
             if type(parse(options, key, str(value))) is type(value):
-                found[key] = value
-    return found
+                compatible[key] = value
+    return compatible
 
 
 def effective(options: Mapping[str, Mapping[str, Any]], settings: Mapping[str, Any]) -> dict[str, Any]:

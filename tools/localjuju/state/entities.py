@@ -1,4 +1,4 @@
-"""What a model consists of: its settings, applications and units. `localjuju.state.model` changes them."""
+"""A model's settings, applications and units. `localjuju.state.model` modifies them."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class Unit:
     agent: Status
     seen: events.Seen = field(default_factory=events.Seen)
     dying: bool = False
-    alive: bool = False  # Whether its agent runs. Only then can it hold the lease.
+    alive: bool = False  # Whether its agent is running, which is required to hold the lease.
     ports: set[str] = field(default_factory=set)
     state: dict[str, str] = field(default_factory=dict)
     status_updates: int = 0
@@ -82,4 +82,4 @@ class ModelSettings:
     hook_seconds: float = 300.0
     retry_seconds: float = 1.0
     max_retry_seconds: float = 30.0
-    others: dict[str, str] = field(default_factory=dict)  # Settings of Juju that have no effect here.
+    others: dict[str, str] = field(default_factory=dict)  # Juju settings that have no effect here.

@@ -1,7 +1,7 @@
-"""Decides which hook a unit runs next, from what the charm has seen and from the present state of the model. Pure.
+"""Chooses a unit's next hook by comparing what the charm has seen with the model's current state. No I/O.
 
-Juju's own uniter works in the same way, without a queue of events. If a change is undone before its hook runs, the
-charm never sees it. Ten changes of one databag cause one relation-changed. A failed hook is simply the next one again.
+Like Juju's uniter, this has no event queue. If a change is undone before its hook runs, the charm never sees it. Ten
+changes to one databag cause one relation-changed. A failed hook is simply chosen again.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True)
 class Hook:
-    """One hook. `name` is the file name that Juju would run under hooks/. `endpoint` may be the name of a storage."""
+    """One hook. `name` is the file that Juju would run under hooks/. `endpoint` may also be a storage name."""
 
     kind: str
     endpoint: str = ""
@@ -30,7 +30,7 @@ class Hook:
 
 @dataclass
 class SeenRelation:
-    """What the charm has seen of one relation. `members` has the version of each unit's databag that it saw last."""
+    """What the charm has seen of one relation. `members` maps each unit to the last databag version seen."""
 
     members: dict[str, int] = field(default_factory=dict)
     owed: str = ""  # A unit whose relation-joined has run. Its first relation-changed must come next.
@@ -43,7 +43,7 @@ class Seen:
 
     installed: bool = False
     started: bool = False
-    rebooted: bool = False  # Its host has, and start is to tell it so.
+    rebooted: bool = False  # The host has rebooted, so the start hook is due again.
     stopped: bool = False
     removed: bool = False
     leader: bool = False
@@ -51,7 +51,7 @@ class Seen:
     config: str | None = None
     charm: int = 0
     relations: dict[int, SeenRelation] = field(default_factory=dict)
-    # The relations from before the agent's last restart. Juju's agent then takes none of them for a peer relation.
+    # The relations that predate the agent's last restart. Juju's agent no longer treats these as peer relations.
     inherited: set[int] = field(default_factory=set)
     secret_revisions: dict[str, int] = field(default_factory=dict)
     obsolete_told: set[tuple[str, int, int]] = field(default_factory=set)
@@ -60,7 +60,7 @@ class Seen:
     failed: Hook | None = None
 
     def knows(self, relation_id: int) -> bool:
-        """Return whether a hook has told the charm of this relation, or just does."""
+        """Return whether the charm has seen this relation, including in a hook that is running or has failed."""
         return relation_id in self.relations or (self.failed is not None and self.failed.relation_id == relation_id)
 
     def reboot(self) -> None:
@@ -85,7 +85,7 @@ class RelationFacts:
 
 @dataclass(frozen=True)
 class Facts:
-    """The present state of the model, as one unit sees it."""
+    """The model's current state, as one unit sees it."""
 
     unit: str
     dying: bool
@@ -93,9 +93,9 @@ class Facts:
     config: str
     charm: int
     relations: dict[int, RelationFacts]
-    leader_settings: int = 0  # Their version, or 0 if this Juju has none.
+    leader_settings: int = 0  # The version of the leader settings, or 0 if this Juju version has none.
     secret_revisions: dict[str, int] = field(default_factory=dict)
-    obsolete: tuple[tuple[str, int, int], ...] = ()  # Secret, revision, and a number that repeats the request.
+    obsolete: tuple[tuple[str, int, int], ...] = ()  # Secret id, revision and a counter that triggers a repeat.
     status_updates: int = 0
     storages: frozenset[str] = frozenset()
 
@@ -111,7 +111,7 @@ def next_hook(seen: Seen, facts: Facts) -> Hook | None:
     if not seen.installed:
         return None if facts.dying else _storage_hook(seen, facts.storages) or Hook("install")
     if facts.dying:
-        return _leaving(seen, facts)
+        return _teardown_hook(seen, facts)
     if facts.charm != seen.charm:
         return Hook("upgrade-charm")
     if storage := _storage_hook(seen, facts.storages):
@@ -121,31 +121,31 @@ def next_hook(seen: Seen, facts: Facts) -> Hook | None:
             return Hook("relation-created", relation.endpoint, rid, remote_app=relation.app)
     if facts.leader and not seen.leader:
         return Hook("leader-elected")
-    is_upgrading = seen.started and seen.config is None  # Then config-changed comes first.
+    is_upgrading = seen.started and seen.config is None  # In that case config-changed comes first.
     if not facts.leader and facts.leader_settings != seen.leader_settings and not is_upgrading:
         return Hook("leader-settings-changed")
-    is_starting = not seen.started and seen.config is not None  # Then start comes first.
+    is_starting = not seen.started and seen.config is not None  # In that case start comes first.
     if not is_upgrading and not is_starting and (secret := _secret_hook(seen, facts)):
         return secret
     if facts.config != seen.config:
         return Hook("config-changed")
     if not seen.started:
         return Hook("start")
-    return _relation_hook(seen, facts) or _periodic(seen, facts)
+    return _relation_hook(seen, facts) or _periodic_hook(seen, facts)
 
 
-def _leaving(seen: Seen, facts: Facts) -> Hook:
-    """Return the next hook of a unit that leaves: storage-detaching, the end of each relation, stop, remove.
+def _teardown_hook(seen: Seen, facts: Facts) -> Hook:
+    """Return a dying unit's next hook: storage-detaching, then each relation's final hooks, then stop and remove.
 
     A peer relation gets relation-broken only if the agent has restarted since it joined.
     """
     if storage := _storage_hook(seen, frozenset()):
         return storage
-    for rid, known in _peers_last(seen, facts):
+    for rid, seen_relation in _peers_last(seen, facts):
         relation = facts.relations[rid]
-        if known.owed:
-            return Hook("relation-changed", relation.endpoint, rid, known.owed, relation.app)
-        for unit in sorted(known.members):
+        if seen_relation.owed:
+            return Hook("relation-changed", relation.endpoint, rid, seen_relation.owed, relation.app)
+        for unit in sorted(seen_relation.members):
             return Hook("relation-departed", relation.endpoint, rid, unit, relation.app, departing_unit=facts.unit)
         if relation.is_ending:
             return Hook("relation-broken", relation.endpoint, rid, remote_app=relation.app)
@@ -157,32 +157,37 @@ def _peers_last(seen: Seen, facts: Facts) -> list[tuple[int, SeenRelation]]:
     return sorted(seen.relations.items(), key=lambda item: (facts.relations[item[0]].is_peer, item[0]))
 
 
-def _storage_hook(seen: Seen, wanted: frozenset[str]) -> Hook | None:
-    for kind, storages in (("storage-detaching", seen.storages - wanted), ("storage-attached", wanted - seen.storages)):
+def _storage_hook(seen: Seen, attached: frozenset[str]) -> Hook | None:
+    for kind, storages in (
+        ("storage-detaching", seen.storages - attached),
+        ("storage-attached", attached - seen.storages),
+    ):
         for storage in sorted(storages):
             return Hook(kind, storage.partition("/")[0], storage_id=storage)
     return None
 
 
 def _relation_hook(seen: Seen, facts: Facts) -> Hook | None:
-    for rid, known in _peers_last(seen, facts):
-        now = facts.relations[rid]
+    for rid, seen_relation in _peers_last(seen, facts):
+        current = facts.relations[rid]
 
-        def hook(kind: str, unit: str = "", departing: str = "", rid: int = rid, now: RelationFacts = now) -> Hook:
-            return Hook(kind, now.endpoint, rid, unit, now.app, departing)
+        def hook(
+            kind: str, unit: str = "", departing: str = "", rid: int = rid, current: RelationFacts = current
+        ) -> Hook:
+            return Hook(kind, current.endpoint, rid, unit, current.app, departing)
 
-        if known.owed:
-            return hook("relation-changed", known.owed)
-        for unit in sorted(set(known.members) - set(now.members)):
+        if seen_relation.owed:
+            return hook("relation-changed", seen_relation.owed)
+        for unit in sorted(set(seen_relation.members) - set(current.members)):
             return hook("relation-departed", unit, unit)
-        if now.is_ending:
+        if current.is_ending:
             return hook("relation-broken")
-        if now.app_version > known.app_version:
+        if current.app_version > seen_relation.app_version:
             return hook("relation-changed")
-        for unit in sorted(set(now.members) - set(known.members)):
+        for unit in sorted(set(current.members) - set(seen_relation.members)):
             return hook("relation-joined", unit)
-        for unit, version in sorted(now.members.items()):
-            if version != known.members[unit]:
+        for unit, version in sorted(current.members.items()):
+            if version != seen_relation.members[unit]:
                 return hook("relation-changed", unit)
     return None
 
@@ -197,7 +202,7 @@ def _secret_hook(seen: Seen, facts: Facts) -> Hook | None:
     return None
 
 
-def _periodic(seen: Seen, facts: Facts) -> Hook | None:
+def _periodic_hook(seen: Seen, facts: Facts) -> Hook | None:
     return Hook("update-status") if facts.status_updates > seen.status_updates else None
 
 
@@ -206,18 +211,18 @@ def begin(seen: Seen, hook: Hook) -> dict[int, set[str]]:
 
     A unit that joins is included, and one that departs is not.
     """
-    shown = {rid: set(r.members) for rid, r in seen.relations.items()}
+    members_by_relation = {rid: set(r.members) for rid, r in seen.relations.items()}
     if hook.relation_id is not None:
-        members = shown.setdefault(hook.relation_id, set())
+        members = members_by_relation.setdefault(hook.relation_id, set())
         if hook.kind == "relation-joined":
             members.add(hook.remote_unit)
         elif hook.kind == "relation-departed":
             members.discard(hook.remote_unit)
-    return shown
+    return members_by_relation
 
 
 def commit(seen: Seen, hook: Hook, facts: Facts) -> None:
-    """Record that the charm has seen this hook, and the versions in `facts`, which are from the hook's beginning."""
+    """Record that the charm has seen this hook and the versions in `facts`, which date from the start of the hook."""
     seen.failed = None
     if not facts.leader:
         seen.leader = False
@@ -255,26 +260,26 @@ def commit(seen: Seen, hook: Hook, facts: Facts) -> None:
             pass
 
 
-def _commit_relation(known: SeenRelation, hook: Hook, facts: Facts) -> None:
+def _commit_relation(seen_relation: SeenRelation, hook: Hook, facts: Facts) -> None:
     assert hook.relation_id is not None
-    now = facts.relations[hook.relation_id]
+    current = facts.relations[hook.relation_id]
     unit = hook.remote_unit
     match hook.kind:
         case "relation-joined":
-            known.members[unit] = now.members.get(unit, 0)
-            known.owed = unit
+            seen_relation.members[unit] = current.members.get(unit, 0)
+            seen_relation.owed = unit
         case "relation-changed" if unit:
-            known.owed = "" if known.owed == unit else known.owed
-            known.members[unit] = now.members.get(unit, known.members.get(unit, 0))
+            seen_relation.owed = "" if seen_relation.owed == unit else seen_relation.owed
+            seen_relation.members[unit] = current.members.get(unit, seen_relation.members.get(unit, 0))
         case "relation-changed":
-            known.app_version = max(known.app_version, now.app_version)
+            seen_relation.app_version = max(seen_relation.app_version, current.app_version)
         case "relation-departed":
-            known.members.pop(unit, None)
+            seen_relation.members.pop(unit, None)
         case _:
             pass
 
 
 def stand_down(seen: Seen, facts: Facts) -> None:
-    """Record the loss of the lease. No hook runs for that, as in Juju, but leader-elected runs after a new lease."""
+    """Record a loss of leadership. As in Juju, no hook runs now, but leader-elected runs if the lease is regained."""
     if not facts.leader:
         seen.leader = False

@@ -1,4 +1,4 @@
-"""Decides which unit leads an application. A lease outlives its holder, as in Juju. Pure: the caller passes time."""
+"""Elects an application's leader unit. As in Juju, a lease outlives its holder. The caller supplies the time."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 @dataclass
 class Lease:
-    """A lease. The holder keeps it while its agent lives, and for `lease_seconds` after that."""
+    """A leadership lease. The holder keeps it while its agent is alive, and for `lease_seconds` afterwards."""
 
     lease_seconds: float
     holder: str | None = None
@@ -17,7 +17,7 @@ class Lease:
     def tick(self, now: float, living: Iterable[str]) -> bool:
         """Renew, expire or grant the lease. Return whether the holder has changed.
 
-        `living` are the units whose agents live, the best candidate first.
+        `living` lists the units whose agents are alive, best candidate first.
         """
         candidates = list(living)
         if self.holder in candidates:
@@ -25,12 +25,12 @@ class Lease:
             return False
         if self.holder is not None and now - self.seen < self.lease_seconds:
             return False
-        before = self.holder
+        previous_holder = self.holder
         self.holder = candidates[0] if candidates else None
         self.seen = now
-        return before != self.holder
+        return previous_holder != self.holder
 
     def revoke(self, unit: str) -> None:
-        """End the lease at once, because this unit has left in order."""
+        """Release the lease immediately if this unit holds it. Called when a unit is removed cleanly."""
         if self.holder == unit:
             self.holder = None

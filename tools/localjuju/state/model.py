@@ -1,6 +1,6 @@
 """The state that Juju's controller would keep: applications, units, relations, config, spaces and secrets. No I/O.
 
-A method that changes the model ends with a call of touch(), which notifies the agents and the waiting clients.
+Each method that changes the model ends by calling touch(), which notifies the agents and any waiting clients.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from localjuju.state.relations import BadRelation, Relation
 
 
 class Refused(Exception):
-    """The request cannot be carried out. The text says why."""
+    """The request was rejected. The message explains why."""
 
 
 class Model:
@@ -49,7 +49,7 @@ class Model:
         self.ssh_keys: list[str] = []
         self.next_machine = 0
         self.revision = 0
-        # Whether agents reach Juju's API. Without it they run nothing.
+        # Whether the agents can reach Juju's API. They run nothing while they cannot.
         self.reachable = True
         self.on_change: Callable[[], None] = lambda: None
 
@@ -60,7 +60,7 @@ class Model:
     def status(self, current: str, message: str = "") -> Status:
         return Status(current, message, self.clock())
 
-    # Looking up
+    # Lookups
 
     def app(self, name: str) -> Application:
         if name not in self.apps:
@@ -86,7 +86,7 @@ class Model:
         app = self.apps.get(secret_store.application_of(unit))
         return app is not None and app.lease.holder == unit
 
-    # Changing
+    # Changes
 
     def add_app(
         self,
@@ -99,9 +99,9 @@ class Model:
         if name in self.apps:
             raise Refused(f'application "{name}" already exists')
         app = Application(name, charm, self.status("unknown"), leadership.Lease(self.settings.lease_seconds))
-        app.settings = self._parsed(charm, options)
+        app.settings = self._parse_options(charm, options)
         self._set_bindings(app, bindings)
-        app.storage = self._wishes(charm, storage or {})
+        app.storage = self._parse_storage_requests(charm, storage or {})
         self.apps[name] = app
         for endpoint, interface in charm.peers.items():
             self._add_relation(interface, {name: endpoint})
@@ -109,7 +109,7 @@ class Model:
         return app
 
     def _add_relation(self, interface: str, ends: dict[str, str]) -> None:
-        """Add a relation, and show the installed units of its applications to each other."""
+        """Add a relation, and put the installed units of its applications in scope."""
         relation = self.relations.add(interface, ends)
         for unit in self.units():
             if unit.app in ends and unit.seen.installed and not unit.dying:
@@ -117,7 +117,7 @@ class Model:
 
     def integrate(self, first: str, second: str) -> None:
         """Relate two applications. Both names are `app` or `app:endpoint`."""
-        with _refusing():
+        with _translate_relation_errors():
             interface, ends = relations.match(self._charms(first, second), first, second)
             if dying := [app for app in ends if self.apps[app].dying]:
                 raise Refused(f'cannot add relation: application "{dying[0]}" is not alive')
@@ -125,8 +125,8 @@ class Model:
         self.touch()
 
     def remove_relation(self, first: str, second: str) -> None:
-        """Let the relation go as soon as all units have run its last hooks."""
-        with _refusing():
+        """Mark the relation as dying. It is removed once all units have run its final hooks."""
+        with _translate_relation_errors():
             _, ends = relations.match(self._charms(first, second), first, second)
             self.relations.between(ends).dying = True
         self.forget_relations()
@@ -136,14 +136,14 @@ class Model:
         return {name: self.app(name).charm for name in (end.partition(":")[0] for end in ends)}
 
     def forget_relations(self) -> None:
-        """Remove the dying relations that no unit knows any more, and the access to secrets that they gave."""
+        """Remove the dying relations that no unit still knows about, and the secret grants that depend on them."""
         for relation in [r for r in self.relations.values() if r.dying]:
             if not any(unit.seen.knows(relation.id) for unit in self.units()):
                 del self.relations[relation.id]
                 self.secrets.forget_relation(relation.id)
 
     def remove_app(self, app: Application) -> None:
-        """Let the application go as soon as it has no units. Its units are not told here."""
+        """Mark the application as dying, and remove it if it has no units. This does not start removing its units."""
         app.dying = True
         for relation in self.relations.of(app.name):
             relation.dying = not relation.is_peer or not app.units
@@ -154,18 +154,18 @@ class Model:
         self.touch()
 
     def add_unit(self, app: Application, extra_addresses: list[str], attach: Sequence[str] = ()) -> Unit:
-        """Add a unit on a new machine, with these storages. The numbers of units and machines are never reused."""
+        """Add a unit on a new machine and attach these storage volumes. Unit and machine numbers are never reused."""
         if app.dying:
             raise Refused(f'cannot add unit to application "{app.name}": application is not alive')
         self.storages.check(attach, app.charm.storages)
         machine = self.next_machine
-        cards = self.topology
+        topology = self.topology
         try:
-            cards.add_address(machine, str(cards.subnets[0].cidr))
+            topology.add_address(machine, str(topology.subnets[0].cidr))
             for address in extra_addresses:
-                cards.add_address(machine, address)
+                topology.add_address(machine, address)
         except spaces.BadNetwork as error:
-            cards.devices.pop(machine, None)
+            topology.devices.pop(machine, None)
             raise Refused(str(error)) from None
         self.next_machine += 1
         name = f"{app.name}/{app.next_unit}"
@@ -180,14 +180,14 @@ class Model:
         return unit
 
     def attach(self, unit: Unit, ids: Sequence[str]) -> None:
-        """Attach detached storages to a unit that exists."""
+        """Attach detached storage volumes to an existing unit."""
         self.storages.check(ids, self.apps[unit.app].charm.storages, unit.name)
         for storage in ids:
             self.storages.attach(storage, unit.name)
         self.touch()
 
     def enter_scope(self, unit: Unit) -> None:
-        """Show an installed unit to its peers, unless it is dying: then it would stay visible for ever."""
+        """Put an installed unit in scope in its relations. A dying unit is skipped, because it would never leave."""
         if unit.dying:
             return
         for relation in self.relations.of(unit.app):
@@ -199,7 +199,7 @@ class Model:
         relation.enter(unit.name, next((str(a.ip) for d in devices for a in d.addresses), ""), self.juju.address_keys)
 
     def start_dying(self, unit: Unit) -> None:
-        """Let the unit leave, hook by hook. It keeps its lease until it is gone."""
+        """Mark the unit as dying, which starts its teardown hooks. It keeps its lease until it is removed."""
         unit.dying = True
         if self.juju.departs_at_once:
             self._leave_scopes(unit)
@@ -220,7 +220,7 @@ class Model:
         return unit.dying and not is_needed and not self.juju.waits_for_last_hooks
 
     def remove_unit(self, unit: Unit, *, orderly: bool) -> None:
-        """Remove the unit. If it left in order, its lease ends at once. Otherwise the lease has to expire."""
+        """Remove the unit. A clean removal releases its lease immediately. Otherwise the lease has to expire."""
         app = self.apps[unit.app]
         app.units.pop(unit.name, None)
         self._leave_scopes(unit)
@@ -245,7 +245,7 @@ class Model:
                 self.touch()
 
     def set_config(self, app: Application, changes: dict[str, str], reset: list[str]) -> None:
-        parsed = self._parsed(app.charm, changes)
+        parsed = self._parse_options(app.charm, changes)
         for key in reset:
             if key not in app.charm.options:
                 raise Refused(f'unknown option "{key}"')
@@ -254,17 +254,17 @@ class Model:
         self.touch()
 
     def bind(self, app: Application, bindings: dict[str, str], *, force: bool) -> None:
-        before = dict(app.bindings), app.default_space
+        old_bindings = dict(app.bindings), app.default_space
         self._set_bindings(app, bindings)
-        wrong = [
+        problems = [
             problem
             for unit in app.units.values()
             for space in {app.default_space, *app.bindings.values()}
             if (problem := self.topology.missing(unit.machine, space))
         ]
-        if wrong and not force:
-            app.bindings, app.default_space = before
-            raise Refused(f"cannot set bindings: {'; '.join(sorted(set(wrong)))} (--force binds anyway)")
+        if problems and not force:
+            app.bindings, app.default_space = old_bindings
+            raise Refused(f"cannot set bindings: {'; '.join(sorted(set(problems)))} (--force binds anyway)")
         self.touch()
 
     def refresh(self, app: Application, charm: Charm, storage: dict[str, str] | None = None) -> None:
@@ -272,36 +272,37 @@ class Model:
             raise Refused("the new charm lacks a peer relation that is in use")
         if resources := sorted(set(charm.resources) - set(app.charm.resources)):
             raise Refused(f'new resource "{resources[0]}" was missing, and localjuju does not support --resource')
-        if (new := sorted(set(charm.endpoints) - set(app.charm.endpoints))) and not self.juju.refresh_adds_endpoints:
-            raise Refused(f'one or more of the provided endpoints "{", ".join(new)}" do not exist')
-        app.storage = app.storage | self._wishes(charm, storage or {})
-        # As in Juju, existing units get what the new charm needs at least. If a storage is new in the charm, they get
-        # all that was asked for.
-        known = app.charm.storages
-        due = {
-            name: replace(request, count=None) if name in known else request for name, request in app.storage.items()
+        if (added := sorted(set(charm.endpoints) - set(app.charm.endpoints))) and not self.juju.refresh_adds_endpoints:
+            raise Refused(f'one or more of the provided endpoints "{", ".join(added)}" do not exist')
+        app.storage = app.storage | self._parse_storage_requests(charm, storage or {})
+        # As in Juju, existing units only get the minimum that the new charm requires. For storage that is new in this
+        # charm, they get the full requested count.
+        old_storages = app.charm.storages
+        requests = {
+            name: replace(request, count=None) if name in old_storages else request
+            for name, request in app.storage.items()
         }
         # As in Juju, each charm has settings of its own. Units see them when they run the new charm (`upgrade`).
         app.charm, app.settings = charm, configs.kept(charm.options, app.settings)
         for unit in app.units.values():
-            self.storages.provide(unit.name, charm.storages, due)
+            self.storages.provide(unit.name, charm.storages, requests)
         for endpoint, interface in charm.peers.items():
             if endpoint not in {r.ends[app.name] for r in self.relations.of(app.name)}:
                 self._add_relation(interface, {app.name: endpoint})
         self.touch()
 
     def upgrade(self, unit: Unit) -> None:
-        """Let the unit run its application's present charm, with the settings for that charm."""
+        """Switch the unit to its application's current charm and that charm's settings."""
         app = self.apps[unit.app]
         unit.charm, unit.settings = app.charm, app.settings
 
-    def _parsed(self, charm: Charm, options: dict[str, str]) -> dict[str, Any]:
+    def _parse_options(self, charm: Charm, options: dict[str, str]) -> dict[str, Any]:
         try:
             return {key: configs.parse(charm.options, key, value) for key, value in options.items()}
         except configs.BadOption as error:
             raise Refused(str(error)) from None
 
-    def _wishes(self, charm: Charm, storage: dict[str, str]) -> dict[str, storages.StorageRequest]:
+    def _parse_storage_requests(self, charm: Charm, storage: dict[str, str]) -> dict[str, storages.StorageRequest]:
         if unknown := sorted(set(storage) - set(charm.storages)):
             raise Refused(f'charm "{charm.name}" has no store called "{unknown[0]}"')
         return {name: storages.parse_request(request) for name, request in storage.items()}
@@ -337,15 +338,15 @@ class Model:
 
     def _relation_facts(self, relation: Relation, unit: Unit) -> events.RelationFacts:
         remote = relation.remote(unit.app)
-        news = 0 if relation.dying else relation.bag(remote).version
+        app_version = 0 if relation.dying else relation.bag(remote).version
         is_peer = relation.is_peer and relation.id not in unit.seen.inherited
         is_ending = not is_peer and (relation.dying or unit.dying)
         return events.RelationFacts(
-            relation.ends[unit.app], remote, relation.members(unit.name), news, is_ending, is_peer
+            relation.ends[unit.app], remote, relation.members(unit.name), app_version, is_ending, is_peer
         )
 
     def _config_version(self, app: Application, unit: Unit) -> str:
-        """Return a text that changes with the settings, and with the unit's addresses and bindings.
+        """Return a string that changes whenever the settings, or the unit's addresses or bindings, change.
 
         Juju runs config-changed for all of these.
         """
@@ -357,8 +358,8 @@ class Model:
 
 
 @contextlib.contextmanager
-def _refusing() -> Iterator[None]:
-    """Refuse a request that names a wrong relation."""
+def _translate_relation_errors() -> Iterator[None]:
+    """Re-raise BadRelation as Refused."""
     try:
         yield
     except BadRelation as error:

@@ -10,7 +10,7 @@ from localjuju.state.secret_store import application_of
 
 
 class BadRelation(Exception):
-    """There is no such relation, or it cannot be added. The text is Juju's."""
+    """The relation does not exist or cannot be added. The message matches Juju's."""
 
 
 @dataclass
@@ -21,7 +21,7 @@ class Bag:
     version: int = 0
 
     def update(self, changes: dict[str, str]) -> bool:
-        """Apply the changes; "" deletes a key. Return whether the content has changed, and count only that."""
+        """Apply the changes, where "" deletes a key. If the content changed, increment the version and return True."""
         merged = {k: v for k, v in (self.content | changes).items() if v != ""}
         if merged == self.content:
             return False
@@ -32,7 +32,7 @@ class Bag:
 
 @dataclass
 class Relation:
-    """One relation. `ends` has the endpoint of each application, that of the requirer first."""
+    """One relation. `ends` maps each application to its endpoint, with the requirer first."""
 
     id: int
     interface: str
@@ -64,17 +64,17 @@ class Relation:
         return self.bags.setdefault(owner, Bag())
 
     def has_entered(self, unit: str) -> bool:
-        """Return whether the unit is in the relation, or was."""
+        """Return whether the unit has ever entered the relation."""
         return "/" in unit and unit in self.bags
 
     def members(self, unit: str) -> dict[str, int]:
         """Return the units that this unit sees in the relation, with the versions of their databags."""
         remote = self.remote(application_of(unit))
-        there = {other for other in self.scope if other != unit and application_of(other) == remote}
-        return {} if self.dying else {other: self.bag(other).version for other in there}
+        remote_units = {other for other in self.scope if other != unit and application_of(other) == remote}
+        return {} if self.dying else {other: self.bag(other).version for other in remote_units}
 
     def enter(self, unit: str, address: str, keys: Iterable[str]) -> None:
-        """Show the unit to the others. As in Juju, its databag begins with its address on this endpoint."""
+        """Put the unit in scope. As in Juju, its databag initially contains its address on this endpoint."""
         self.scope.add(unit)
         subnet = f"{address}/{128 if ':' in address else 32}" if address else ""
         self.bag(unit).update({key: subnet if key == "egress-subnets" else address for key in keys})
@@ -88,14 +88,15 @@ class Relations(dict[int, Relation]):
         self._next = 0
 
     def of(self, app: str) -> list[Relation]:
+        """Return the relations that involve this application."""
         return [relation for relation in self.values() if app in relation.ends]
 
     def add(self, interface: str, ends: dict[str, str]) -> Relation:
         """Add a relation. Raises BadRelation if it exists."""
-        for known in self.values():
-            if known.ends == ends:
-                state = "is being removed" if known.dying else "already exists"
-                raise BadRelation(f'cannot add relation "{known.key}": relation {known.key} {state}')
+        for existing in self.values():
+            if existing.ends == ends:
+                state = "is being removed" if existing.dying else "already exists"
+                raise BadRelation(f'cannot add relation "{existing.key}": relation {existing.key} {state}')
         relation = self[self._next] = Relation(self._next, interface, ends)
         self._next += 1
         return relation
@@ -113,16 +114,23 @@ def match(charms: Mapping[str, Charm], first: str, second: str) -> tuple[str, di
 
     Both are `app` or `app:endpoint`. `charms` has the charms of both applications.
     """
-    found = []
+    candidates = []
     for requirer, provider in ((first, second), (second, first)):
-        (one, wanted), (other, offered) = (word.partition(":")[::2] for word in (requirer, provider))
-        for endpoint, interface in charms[one].requires.items():
-            for end, its in charms[other].provides.items():
-                if interface == its and wanted in ("", endpoint) and offered in ("", end) and one != other:
-                    found.append((interface, {one: endpoint, other: end}))
-    if not found:
+        (requirer_app, requirer_filter), (provider_app, provider_filter) = (
+            word.partition(":")[::2] for word in (requirer, provider)
+        )
+        for endpoint, interface in charms[requirer_app].requires.items():
+            for provider_endpoint, provider_interface in charms[provider_app].provides.items():
+                if (
+                    interface == provider_interface
+                    and requirer_filter in ("", endpoint)
+                    and provider_filter in ("", provider_endpoint)
+                    and requirer_app != provider_app
+                ):
+                    candidates.append((interface, {requirer_app: endpoint, provider_app: provider_endpoint}))
+    if not candidates:
         raise BadRelation("no relations found")
-    if len(found) > 1:
-        choices = "; ".join(f'"{Relation(0, *choice).key}"' for choice in found)
+    if len(candidates) > 1:
+        choices = "; ".join(f'"{Relation(0, *choice).key}"' for choice in candidates)
         raise BadRelation(f'ambiguous relation: "{first} {second}" could refer to {choices}')
-    return found[0]
+    return candidates[0]

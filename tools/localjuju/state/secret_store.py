@@ -1,4 +1,4 @@
-"""Stores secrets with their revisions, labels and grants, and which unit tracks which revision. Pure."""
+"""Stores secrets with their revisions, labels and grants, and which unit tracks which revision. No I/O."""
 
 from __future__ import annotations
 
@@ -11,24 +11,25 @@ from datetime import UTC, datetime
 
 from localjuju import versions
 
-# The owner of the secrets that a user adds, as Juju shows it.
+# The owner of user secrets, as Juju displays it.
 USER = "<model>"
-# In a grant, in place of a relation's id: the user has granted the access.
+# Takes the place of the relation id in a grant that was made by the user.
 NO_RELATION = -1
 _KEY = re.compile(r"[a-z](-?[a-z0-9]){2,}")
 
 
 class SecretProblem(Exception):
-    """The request is refused. The hook command prints this text after ERROR."""
+    """The request was rejected. The hook command prints this message after ERROR."""
 
 
 @dataclass
 class Tracking:
     revision: int
-    announced: int = 0  # A revision that the unit tracks already, and yet gets secret-changed for.
+    announced: int = 0  # A revision that triggers secret-changed even though the unit already tracks it.
     label: str = ""
 
     def is_told_of(self, latest: int) -> bool:
+        """Return whether this unit should get secret-changed for the latest revision."""
         return self.revision < latest or self.announced == latest
 
 
@@ -36,15 +37,15 @@ class Tracking:
 class Secret:
     id: str
     owner: str  # An application's or a unit's name, or USER.
-    label: str = ""  # For a secret of the user, its name.
+    label: str = ""  # For a user secret, this is its name.
     description: str = ""
     rotate: str = "never"
     expire: str = ""
     revisions: dict[int, dict[str, str]] = field(default_factory=dict)
     latest: int = 0
     created: dict[int, float] = field(default_factory=dict)  # By revision.
-    is_pruned: bool = False  # Whether an old revision goes as soon as no unit tracks it.
-    grants: set[tuple[str, int]] = field(default_factory=set)  # Who may read it, as long as which relation exists.
+    is_pruned: bool = False  # Whether old revisions are removed as soon as no unit tracks them.
+    grants: set[tuple[str, int]] = field(default_factory=set)  # Each reader, and the relation that scopes its access.
     trackers: dict[str, Tracking] = field(default_factory=dict)
     lost_readers: int = 0
 
@@ -68,8 +69,9 @@ class Secret:
             self.revisions = {number: content for number, content in self.revisions.items() if number in used}
 
     def reader(self, unit: str) -> bool:
+        """Return whether this unit may read the secret."""
         app = application_of(unit)
-        return self.owner in (unit, app) or any(who in (unit, app) for who, _ in self.grants)
+        return self.owner in (unit, app) or any(grantee in (unit, app) for grantee, _ in self.grants)
 
 
 @dataclass
@@ -114,7 +116,7 @@ class SecretStore:
             del self.secrets[secret.id]
 
     def by_label(self, label: str, unit: str) -> Secret | None:
-        """Return the secret with this label. The owner's label is for all of its units, any other for one reader."""
+        """Look up a secret by label. An owner's label applies to all its units, and a reader's only to that reader."""
         for secret in self.secrets.values():
             if secret.label == label and secret.owner in (unit, application_of(unit)):
                 return secret
@@ -126,7 +128,7 @@ class SecretStore:
     def read(self, secret_id: str, label: str, unit: str, *, refresh: bool, peek: bool) -> dict[str, str]:
         """Return the content for secret-get.
 
-        That is the revision that the unit tracks, at first the newest. With `refresh` or `peek` it is the newest.
+        This is the revision that the unit tracks, initially the latest. `refresh` and `peek` return the latest.
         """
         secret = self.get(secret_id) if secret_id else self.by_label(label, unit)
         if secret is None:
@@ -156,9 +158,9 @@ class SecretStore:
         }
 
     def obsolete_for(self, unit: str, leader: bool) -> tuple[tuple[str, int, int], ...]:
-        """Return the old revisions that no unit tracks. Juju asks the manager of the secret to remove them.
+        """Return the old revisions that no unit tracks, which Juju asks the secret's manager to remove.
 
-        The third value is how many readers were removed. Juju asks again after each, even for removed revisions.
+        The third value counts the removed readers. Juju asks again after each one, even for revisions that are gone.
         """
         return tuple(
             (s.id, r, s.lost_readers)
@@ -169,7 +171,7 @@ class SecretStore:
         )
 
     def forget_unit(self, unit: str) -> None:
-        """Remove what this unit tracks and owns, because the unit is gone."""
+        """Delete a removed unit's secrets, grants and tracked revisions."""
         for secret in list(self.secrets.values()):
             secret.lost_readers += secret.trackers.pop(unit, None) is not None
             secret.revoke(unit)
@@ -177,12 +179,12 @@ class SecretStore:
                 del self.secrets[secret.id]
 
     def forget_relation(self, relation_id: int) -> None:
-        """End the access that was granted for this relation, because it is gone."""
+        """Revoke the grants that were scoped to a removed relation."""
         for secret in self.secrets.values():
             secret.grants = {grant for grant in secret.grants if grant[1] != relation_id}
 
     def forget_application(self, app: str) -> None:
-        """Remove what this application owns and may read, because it is gone."""
+        """Delete a removed application's secrets and grants."""
         for secret in self.secrets.values():
             secret.revoke(app)
         self.secrets = {s.id: s for s in self.secrets.values() if s.owner != app}

@@ -1,4 +1,4 @@
-"""Knows the subnets, the spaces and the addresses of machines, which network-get reports. Pure.
+"""Tracks the subnets, spaces and machine addresses that network-get reports. No I/O.
 
 `localjuju.hosts.network` creates the real network.
 """
@@ -16,7 +16,7 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 class BadNetwork(Exception):
-    """A CIDR, space or address is not valid. The text says why."""
+    """A CIDR, space or address is invalid. The message explains why."""
 
 
 @dataclass
@@ -37,7 +37,7 @@ class Subnet:
 
 @dataclass
 class Device:
-    """One network card of a machine, in one subnet."""
+    """One network interface of a machine, in one subnet."""
 
     name: str
     mac: str
@@ -61,12 +61,12 @@ class Topology:
             network = ipaddress.ip_network(cidr)
         except ValueError as error:
             raise BadNetwork(f"{cidr!r} is not a subnet: {error}") from None
-        for known in self.subnets:
-            if known.cidr == network:
-                known.space = space
-                return known
-            if known.cidr.version == network.version and known.cidr.overlaps(network):
-                raise BadNetwork(f"{network} overlaps {known.cidr}")
+        for existing in self.subnets:
+            if existing.cidr == network:
+                existing.space = space
+                return existing
+            if existing.cidr.version == network.version and existing.cidr.overlaps(network):
+                raise BadNetwork(f"{network} overlaps {existing.cidr}")
         subnet = Subnet(network, space, len(self.subnets))
         self.subnets.append(subnet)
         return subnet
@@ -85,37 +85,37 @@ class Topology:
         if subnet is None:
             subnet = self.add_subnet(str(interface.network), ALPHA)
         if interface.ip == interface.network.network_address:
-            interface = self._usual(subnet, machine)
-        wanted = ipaddress.ip_interface(f"{interface.ip}/{subnet.cidr.prefixlen}")
-        if wanted in self._taken(subnet):
-            raise BadNetwork(f"{wanted.ip} is already in use")
-        cards = self.devices.setdefault(machine, [])
-        device = next((d for d in cards if d.subnet is subnet), None)
+            interface = self._default_address(subnet, machine)
+        new_address = ipaddress.ip_interface(f"{interface.ip}/{subnet.cidr.prefixlen}")
+        if new_address in self._used_addresses(subnet):
+            raise BadNetwork(f"{new_address.ip} is already in use")
+        nics = self.devices.setdefault(machine, [])
+        device = next((d for d in nics if d.subnet is subnet), None)
         if device is None:
-            index = len(cards)
+            index = len(nics)
             mac = f"00:16:3e:{machine >> 8 & 255:02x}:{machine & 255:02x}:{index:02x}"
             device = Device(f"eth{index}", mac, subnet)
-            cards.append(device)
-        device.addresses.append(wanted)
-        return device, wanted
+            nics.append(device)
+        device.addresses.append(new_address)
+        return device, new_address
 
     def add_address_among(self, machine: int, places: range) -> str:
-        """Give a new machine the first free address of `places` in the first subnet, and return it."""
+        """Assign and return the first free address in the first subnet. `places` lists the host numbers to try."""
         subnet = self.subnets[0]
-        taken = {a.ip for a in self._taken(subnet)}
-        for place in places:
-            ip = subnet.cidr.network_address + place
+        taken = {a.ip for a in self._used_addresses(subnet)}
+        for offset in places:
+            ip = subnet.cidr.network_address + offset
             if ip in subnet.cidr and ip not in taken:
                 self.add_address(machine, f"{ip}/{subnet.cidr.prefixlen}")
                 return str(ip)
         raise BadNetwork(f"all {len(places)} machine addresses in {subnet.cidr} are in use")
 
-    def _taken(self, subnet: Subnet) -> set[Interface]:
-        used = {a for cards in self.devices.values() for d in cards if d.subnet is subnet for a in d.addresses}
+    def _used_addresses(self, subnet: Subnet) -> set[Interface]:
+        used = {a for nics in self.devices.values() for d in nics if d.subnet is subnet for a in d.addresses}
         return used | {subnet.gateway}
 
-    def _usual(self, subnet: Subnet, machine: int) -> Interface:
-        taken = self._taken(subnet)
+    def _default_address(self, subnet: Subnet, machine: int) -> Interface:
+        taken = self._used_addresses(subnet)
         for host in (10 + machine, *range(10, min(subnet.cidr.num_addresses - 1, 65536))):
             if host >= subnet.cidr.num_addresses - 1:
                 continue
@@ -135,25 +135,25 @@ class Topology:
 
         As in Juju, the default space alpha also sees the machine's preferred address, even in another space.
         """
-        cards = self.devices.get(machine, [])
+        nics = self.devices.get(machine, [])
         preferred = self.first_address(machine) if space == ALPHA else ""
-        seen = [
+        filtered_devices = [
             replace(d, addresses=[a for a in d.addresses if d.subnet.space == space or str(a.ip) == preferred])
-            for d in cards
+            for d in nics
         ]
-        return [d for d in seen if d.addresses]
+        return [d for d in filtered_devices if d.addresses]
 
     def missing(self, machine: int, space: str) -> str:
-        """Return Juju's error text if the machine has no address in this space, otherwise ""."""
+        """Return Juju's error message if the machine has no address in this space, or "" if it has one."""
         if any(d.addresses for d in self.bound(machine, space)):
             return ""
         names = sorted({d.subnet.space for d in self.devices.get(machine, []) if d.addresses})
-        only = ", ".join(f'"{n}"' for n in names)
-        return f'machine "{machine}" has no devices in space "{space}", only spaces {only}'
+        space_list = ", ".join(f'"{n}"' for n in names)
+        return f'machine "{machine}" has no devices in space "{space}", only spaces {space_list}'
 
 
 def network_info(devices: list[Device]) -> dict[str, Any]:
-    """Return the answer of network-get for these devices."""
+    """Return the output of network-get for these devices."""
     bind_addresses: list[Mapping[str, Any]] = []
     ingress: list[str] = []
     egress: list[str] = []
@@ -161,7 +161,7 @@ def network_info(devices: list[Device]) -> dict[str, Any]:
         addresses: list[dict[str, str]] = []
         for a in device.addresses:
             ip = str(a.ip)
-            # Use the subnet, not the address with its prefix: ops refuses a cidr with host bits.
+            # Use the subnet, not the address with its prefix: ops rejects a CIDR with host bits set.
             addresses.append({"hostname": "", "value": ip, "address": ip, "cidr": str(a.network)})
             ingress.append(ip)
             egress.append(f"{ip}/{a.ip.max_prefixlen}")

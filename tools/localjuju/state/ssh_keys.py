@@ -1,4 +1,4 @@
-"""Reads the public keys that `juju add-ssh-key` takes. Pure."""
+"""Reads the public keys that `juju add-ssh-key` takes. No I/O."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import hashlib
 
 
 def fingerprint(key: str) -> str:
-    """Return the MD5 fingerprint of a line of authorized_keys, or "" if the line is no public key."""
+    """Return the MD5 fingerprint of an authorized_keys line, or "" if it is not a valid public key."""
     with contextlib.suppress(ValueError):
         kind, encoded = key.split()[:2]
         blob = base64.b64decode(encoded, validate=True)

@@ -1,1 +1,1 @@
-"""Stands in for systemd on a host."""
+"""A minimal replacement for systemd on a simulated host."""

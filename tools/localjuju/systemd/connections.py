@@ -1,4 +1,4 @@
-"""What a socket with `Accept=yes` needs: its listener, and a user for each of its services."""
+"""Support for socket units with `Accept=yes`: the listener, and a dynamic user for each service instance."""
 
 from __future__ import annotations
 
@@ -42,21 +42,21 @@ def free_user(taken: Collection[int | None]) -> int:
 
 
 def signal_user(uid: int, number: int) -> None:
-    """Signal all processes of a dynamic user. They stand for the control group, which no process can leave."""
-    told = set[int]()
-    while found := _processes_of(uid) - told:
-        for pid in found:
+    """Signal all processes of a dynamic user. The uid substitutes for a control group, since no process can shed it."""
+    signalled_pids = set[int]()
+    while new_pids := _processes_of(uid) - signalled_pids:
+        for pid in new_pids:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, number)
-        told |= found
-        if number not in (signal.SIGKILL, signal.SIGSTOP):  # After these, a process starts no more children.
+        signalled_pids |= new_pids
+        if number not in (signal.SIGKILL, signal.SIGSTOP):  # Only these signals stop a process from forking.
             return
 
 
 def _processes_of(uid: int) -> set[int]:
-    found = set()
+    pids = set()
     for entry in Path("/proc").iterdir():
         with contextlib.suppress(OSError):
             if entry.name.isdigit() and f"\nUid:\t{uid}\t".encode() in (entry / "status").read_bytes():
-                found.add(int(entry.name))
-    return found
+                pids.add(int(entry.name))
+    return pids

@@ -1,11 +1,11 @@
 """A unit's service manager, inside its pid 1: starts, watches, restarts and stops services as systemd would.
 
-It supports the types simple, exec, notify and oneshot, as well as `Restart`, start limits, timeouts, kill mode,
-resource limits, niceness and environment. It also knows drop-ins, `Wants`, `PartOf`, `DynamicUser`, and sockets with
+It supports the simple, exec, notify and oneshot service types, as well as `Restart`, start limits, timeouts, kill mode,
+resource limits, niceness and environment. It also supports drop-ins, `Wants`, `PartOf`, `DynamicUser`, and sockets with
 `Accept=yes`, whose services get the connection as their standard input.
 
-Each service leads its own session. That, or its dynamic user, is how its remaining processes are found, where systemd
-uses a control group.
+systemd tracks a service's processes with a control group. Here each service leads its own session, and its processes
+are found by that session or by its dynamic user.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 class Refused(Exception):
-    """systemctl's error text."""
+    """An operation failed. systemctl prints the message."""
 
 
 @dataclass
 class Running:
-    """One service as it is now: active, activating, deactivating, inactive or failed, and why."""
+    """A service's runtime state (active, activating, deactivating, inactive or failed) and its last result."""
 
     name: str
     spec: unit_file.Service
@@ -54,20 +54,21 @@ class Running:
     since: float = field(default_factory=time.time)
     starts: deque[float] = field(default_factory=deque)
     stopping: bool = False
-    kill_at: float = 0.0  # While it stops, by the monotonic clock.
+    kill_at: float = 0.0  # When to send SIGKILL during a stop, by the monotonic clock.
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     ready: asyncio.Event = field(default_factory=asyncio.Event)
     keeper: asyncio.Task[None] | None = None
     frozen: bool = False
-    connection: socket.socket | None = None  # Of a socket's service.
-    uid: int | None = None  # Of a dynamic user.
-    close_listener: Callable[[], None] | None = None  # Of a socket.
+    connection: socket.socket | None = None  # Set for a socket-activated instance.
+    uid: int | None = None  # Set if the service has a dynamic user.
+    close_listener: Callable[[], None] | None = None  # Set for a socket unit.
 
     @property
     def journal(self) -> Path:
         return JOURNAL / f"{self.spec.identifier or self.name}.log"
 
     def become(self, state: str, sub: str) -> None:
+        """Set the state and substate, and record the time if the state changed."""
         if state != self.state:
             self.since = time.time()
         self.state, self.sub = state, sub
@@ -80,7 +81,7 @@ class Supervisor:
         self._fork_server = fork_server
         self.services: dict[str, Running] = {}
         self._specs: dict[str, unit_file.Service] = {}
-        self._exits: dict[int, Callable[[int], None]] = {}
+        self._exit_callbacks: dict[int, Callable[[int], None]] = {}
         self._instances = itertools.count()
 
     # Processes
@@ -94,9 +95,9 @@ class Supervisor:
                 return
             if pid == 0:
                 return
-            told = self._exits.pop(pid, None)
-            if told:
-                told(status)
+            on_exit = self._exit_callbacks.pop(pid, None)
+            if on_exit:
+                on_exit(status)
 
     def _spawn(self, running: Running, argv: tuple[str, ...], extra: dict[str, str]) -> tuple[int, asyncio.Future[int]]:
         spec = running.spec
@@ -109,7 +110,7 @@ class Supervisor:
         changes_user = uid is not None and not namespaces.has_one_user()
 
         def prepare() -> None:
-            # pid 1 itself has these blocked or handled; a service starts with the defaults.
+            # pid 1 blocks or handles these signals, but a service must start with the defaults.
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
             forks.apply_limits(spec.limits, spec.nice)
             if uid is not None and not changes_user:
@@ -117,11 +118,11 @@ class Supervisor:
 
         command = unit_file.expand(argv, environment)
         is_plain = uid is None and running.connection is None
-        forked = forks.forkable(command, environment) if self._fork_server and is_plain else None
+        fork_command = forks.forkable(command, environment) if self._fork_server and is_plain else None
         try:
-            if self._fork_server and forked:
+            if self._fork_server and fork_command:
                 program = forks.Program(
-                    forked, environment, spec.folder, None, True, spec.umask, spec.nice, dict(spec.limits)
+                    fork_command, environment, spec.folder, None, True, spec.umask, spec.nice, dict(spec.limits)
                 )
                 pid = forks.start_detached(self._fork_server, program, out)
             else:
@@ -147,11 +148,11 @@ class Supervisor:
             os.close(out)
         done: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
-        def ended(status: int) -> None:
+        def on_exit(status: int) -> None:
             if not done.done():
                 done.set_result(status)
 
-        self._exits[pid] = ended
+        self._exit_callbacks[pid] = on_exit
         return pid, done
 
     def _environment(self, spec: unit_file.Service) -> dict[str, str]:
@@ -182,7 +183,7 @@ class Supervisor:
     # Services
 
     def load(self, name: str) -> Running:
-        """The service by name, read from its file when first used, and again after daemon-reload."""
+        """Return the named service. Its unit file is read on first use, and again after daemon-reload."""
         name = name if "." in name.rpartition("/")[2] else name + ".service"
         if name in self.services and self.services[name].connection:
             return self.services[name]
@@ -190,7 +191,7 @@ class Supervisor:
         if name not in self._specs:
             if not path.exists():
                 if name in self.services and self.services[name].state != "inactive":
-                    return self.services[name]  # Its file is gone, its process is not: it can still be stopped.
+                    return self.services[name]  # The file is gone, but the service can still be stopped.
                 raise Refused(f"Unit {name} not found.")
             if os.path.realpath(path) == "/dev/null":
                 raise Refused(f"Unit {name} is masked.")
@@ -223,16 +224,18 @@ class Supervisor:
         running.keeper = asyncio.create_task(run())
 
     def forget_files(self) -> None:
-        """daemon-reload: the next use reads each file again."""
+        """Implement daemon-reload: unit files are read again on their next use."""
         self._specs.clear()
 
     async def start(self, running: Running) -> None:
-        """Return once started as its Type= says; raise Refused with the reason."""
+        """Start the service and wait until it is ready, as defined by its Type=. Raises Refused on failure."""
         if running.state in ("active", "activating", "reloading") and not running.stopping:
             return
         if running.spec.socket:
             template = running.name.removesuffix(".socket") + "@.service"
-            running.close_listener = connections.listen(running.spec.socket, lambda new: self._serve(template, new))
+            running.close_listener = connections.listen(
+                running.spec.socket, lambda connection: self._serve(template, connection)
+            )
             running.become("active", "listening")
             return
         for name in running.spec.wants:
@@ -257,44 +260,44 @@ class Supervisor:
             )
 
     async def _supervise(self, running: Running) -> None:
-        """Start a service, wait for its exit, and restart it as its Restart= says."""
+        """Start a service, wait for it to exit, and restart it according to Restart=."""
         while True:
             now = time.monotonic()
             spec = running.spec
             if unmet := spec.unmet_assertion():
                 self._journal(running, f"Starting requested but asserts failed: {unmet}")
-                self._settle(running, "assert")
+                self._mark_stopped(running, "assert")
                 return
             while running.starts and now - running.starts[0] > spec.limit_interval:
                 running.starts.popleft()
             if spec.limit_burst and spec.limit_interval and len(running.starts) >= spec.limit_burst:
-                self._settle(running, "start-limit-hit")
+                self._mark_stopped(running, "start-limit-hit")
                 return
             running.starts.append(now)
             clean, by_signal = await self._run_once(running)
             if running.stopping:
-                self._settle(running, "success" if clean or by_signal else running.result)
+                self._mark_stopped(running, "success" if clean or by_signal else running.result)
                 return
             if not spec.restarts_after(clean=clean, by_signal=by_signal, timed_out=running.result == "timeout"):
                 if not (clean and spec.remain):
-                    self._settle(running, running.result)
+                    self._mark_stopped(running, running.result)
                 return
             running.become("activating", "auto-restart")
-            running.ready.set()  # The caller of start() sees the failure, and the restart goes on.
+            running.ready.set()  # The caller of start() sees the failure while the restart continues.
             running.restarts += 1
             await asyncio.sleep(spec.restart_seconds)  # stop() cancels us here.
 
-    def _settle(self, running: Running, result: str) -> None:
+    def _mark_stopped(self, running: Running, result: str) -> None:
         running.result = result
-        well = result in ("success", "assert")  # A service that was not started has not failed.
-        running.become("inactive" if well else "failed", "dead" if well else "failed")
+        is_ok = result in ("success", "assert")  # A service that was not started has not failed.
+        running.become("inactive" if is_ok else "failed", "dead" if is_ok else "failed")
         running.pid, running.frozen = 0, False
         running.ready.set()
         for name in () if running.spec.keeps_run_folders else running.spec.run_folders:
             shutil.rmtree(Path("/run") / name, ignore_errors=True)
 
     async def _run_once(self, running: Running) -> tuple[bool, bool]:
-        """Run the service once. Returns (ended cleanly, ended by a signal)."""
+        """Run the service once. Return whether it exited cleanly, and whether it was killed by a signal."""
         spec = running.spec
         for base, names in (("/var/lib", spec.state_folders), ("/run", spec.run_folders)):
             for name in names:
@@ -306,12 +309,12 @@ class Supervisor:
         try:
             await self._run_all(running, spec.start_pre, spec.start_seconds)
             with contextlib.suppress(Refused):
-                spec = self.load(running.name).spec  # As in systemd, a daemon-reload counts from the next command on.
+                spec = self.load(running.name).spec  # As in systemd, daemon-reload applies from the next command.
             with self._notify_socket(running) as extra:
                 for command in spec.start:
                     running.pid, done = self._spawn(running, command.argv, extra)
                     if spec.kind in ("simple", "exec"):
-                        self._is_up(running)
+                        self._mark_running(running)
                         await self._run_all(running, spec.start_post, spec.start_seconds)
                     status = await done
                     self._signal(running, signal.SIGKILL)
@@ -321,8 +324,8 @@ class Supervisor:
             self._journal(running, str(error))
         code = os.waitstatus_to_exitcode(status)
         by_signal = code < 0
-        polite = by_signal and -code in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE)
-        clean = code == 0 or code in spec.exit_ok or polite
+        is_clean_signal = by_signal and -code in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE)
+        clean = code == 0 or code in spec.exit_ok or is_clean_signal
         running.exit_code = code
         running.result = "success" if clean else "signal" if by_signal else "exit-code"
         self._journal(running, f"Main process exited, {'signal ' + str(-code) if by_signal else 'status ' + str(code)}")
@@ -335,14 +338,14 @@ class Supervisor:
         running.ended.set()
         return clean, by_signal
 
-    def _is_up(self, running: Running) -> None:
+    def _mark_running(self, running: Running) -> None:
         running.become("active", "running")
         running.result = "success"
         running.ready.set()
 
     @contextlib.contextmanager
     def _notify_socket(self, running: Running) -> Iterator[dict[str, str]]:
-        """On this socket, READY=1 makes the service active, and EXTEND_TIMEOUT_USEC gives it more time to stop."""
+        """Listen for sd_notify messages: READY=1 activates the service, and EXTEND_TIMEOUT_USEC delays SIGKILL."""
         if not running.spec.may_notify:
             yield {}
             return
@@ -358,7 +361,7 @@ class Supervisor:
                 for line in listener.recv(4096).splitlines():
                     name, _, value = line.partition(b"=")
                     if line == b"READY=1":
-                        self._is_up(running)
+                        self._mark_running(running)
                     elif name == b"EXTEND_TIMEOUT_USEC" and value.isdigit():
                         running.kill_at = max(running.kill_at, time.monotonic() + int(value) / 1e6)
 
@@ -371,7 +374,7 @@ class Supervisor:
             Path(address).unlink(missing_ok=True)
 
     async def stop(self, running: Running) -> None:
-        """ExecStop, then the kill signal, then SIGKILL after TimeoutStopSec. The service's parts stop after it."""
+        """Run ExecStop, send the kill signal, and send SIGKILL after TimeoutStopSec. Then stop the PartOf= units."""
         await self._stop(running)
         for part in [other for other in self.services.values() if running.name in other.spec.part_of]:
             await self.stop(part)
@@ -380,18 +383,18 @@ class Supervisor:
         if running.close_listener:
             running.close_listener()
             running.close_listener = None
-            self._settle(running, "success")
+            self._mark_stopped(running, "success")
             return
         running.stopping = True
         keeper = running.keeper
         if keeper is None or keeper.done():
-            if running.state == "active":  # A oneshot that remains.
-                self._settle(running, "success")
+            if running.state == "active":  # A oneshot service with RemainAfterExit=.
+                self._mark_stopped(running, "success")
             return
         if running.sub == "auto-restart":
             keeper.cancel()
             await asyncio.wait([keeper])
-            self._settle(running, "success")
+            self._mark_stopped(running, "success")
             return
         running.become("deactivating", "stop-sigterm")
         spec = running.spec
@@ -404,8 +407,8 @@ class Supervisor:
             self.thaw(running)
             self._signal(running, number, main_only=main_only)
         running.kill_at = time.monotonic() + spec.stop_seconds
-        while not keeper.done() and (left := running.kill_at - time.monotonic()) > 0:
-            await asyncio.wait([keeper], timeout=None if left == float("inf") else left)
+        while not keeper.done() and (remaining_seconds := running.kill_at - time.monotonic()) > 0:
+            await asyncio.wait([keeper], timeout=None if remaining_seconds == float("inf") else remaining_seconds)
         if not keeper.done():
             running.result = "timeout"
             self._signal(running, signal.SIGKILL)
@@ -438,7 +441,7 @@ class Supervisor:
             return
         if not running.pid:  # Its first command has not started yet.
             return
-        targets = {running.pid} if main_only else {running.pid, *_session(running.pid)}
+        targets = {running.pid} if main_only else {running.pid, *_session_members(running.pid)}
         for pid in targets:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, number)
@@ -448,14 +451,14 @@ class Supervisor:
             file.write(f"systemd[1]: {running.name}: {text}\n")
 
     async def boot(self) -> None:
-        """Start what is enabled, as multi-user.target would."""
+        """Start the enabled units, as multi-user.target would."""
         JOURNAL.mkdir(parents=True, exist_ok=True)
         for link in sorted(WANTS.iterdir()) if WANTS.is_dir() else []:
             with contextlib.suppress(Refused, unit_file.BadUnitFile):
                 await self.start(self.load(link.name))
 
 
-def _session(leader: int) -> list[int]:
+def _session_members(leader: int) -> list[int]:
     members = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():

@@ -1,4 +1,4 @@
-"""Parses systemd's service files, with those settings that a charm's service uses. Pure, except for assertions."""
+"""Parses systemd unit files, supporting the settings that a charm's services use. Only the assertions do I/O."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _UNITS = {
 
 
 class BadUnitFile(Exception):
-    """The service cannot be run. The text says why."""
+    """The unit file is invalid or unsupported. The message explains why."""
 
 
 @dataclass(frozen=True)
@@ -30,7 +30,7 @@ class Command:
 
 @dataclass(frozen=True)
 class Socket:
-    """A unix socket that starts an instance of its service for each connection."""
+    """A Unix socket that starts an instance of its service for each connection."""
 
     path: str
     mode: int
@@ -78,7 +78,7 @@ class Service:
     identifier: str = ""  # For `journalctl -t`.
 
     def unmet_assertion(self) -> str:
-        """Return the AssertPathExists= that does not hold now, "" if all of them do."""
+        """Return the first AssertPathExists= setting that currently fails, or "" if all of them hold."""
         for text in self.assert_paths:
             if Path(text.lstrip("!")).exists() == text.startswith("!"):
                 return f"AssertPathExists={text}"
@@ -104,7 +104,7 @@ class Service:
 def parse(name: str, text: str) -> Service:
     """Parse a service file. Raises BadUnitFile if systemd would refuse it, or if a setting is not supported here."""
     entries = _entries(text)
-    if name.endswith(".timer"):  # It is never due here. Start its service by hand.
+    if name.endswith(".timer"):  # Timers never fire here. Start the service manually.
         return Service(
             name, f"{name}, which localjuju never fires", "oneshot", (Command(("/bin/true",), False),), remain=True
         )
@@ -112,7 +112,7 @@ def parse(name: str, text: str) -> Service:
     def last(section: str, key: str, default: str = "") -> str:
         return next((v for s, k, v in reversed(entries) if (s, k) == (section, key)), default)
 
-    def every(key: str, section: str = "Service") -> list[str]:
+    def all_values(key: str, section: str = "Service") -> list[str]:
         values: list[str] = []
         for s, k, v in entries:
             if (s, k) == (section, key):
@@ -120,12 +120,12 @@ def parse(name: str, text: str) -> Service:
         return values
 
     def commands(key: str) -> tuple[Command, ...]:
-        return tuple(_command(v) for v in every(key))
+        return tuple(_command(v) for v in all_values(key))
 
-    part_of = tuple(w for v in every("PartOf", "Unit") for w in v.split())
+    part_of = tuple(w for v in all_values("PartOf", "Unit") for w in v.split())
     if name.endswith(".socket"):
         path = last("Socket", "ListenStream")
-        if not path.startswith("/") or not _truth(last("Socket", "Accept")):
+        if not path.startswith("/") or not _parse_bool(last("Socket", "Accept")):
             raise BadUnitFile(f"{name}: localjuju supports only a path in ListenStream=, with Accept=yes")
         modes = int(last("Socket", "SocketMode", "0666"), 8), int(last("Socket", "DirectoryMode", "0755"), 8)
         return Service(name, last("Unit", "Description", name), socket=Socket(path, *modes), part_of=part_of)
@@ -136,7 +136,7 @@ def parse(name: str, text: str) -> Service:
     if not start:
         raise BadUnitFile(f"{name}: Service has no ExecStart= setting. Refusing.")
     environment: dict[str, str] = {}
-    for line in every("Environment"):
+    for line in all_values("Environment"):
         environment.update(w.partition("=")[::2] for w in shlex.split(line))
     stop_timeout = last("Service", "TimeoutStopSec") or last("Service", "TimeoutSec", "90")
     start_timeout = last("Service", "TimeoutStartSec") or last("Service", "TimeoutSec", "90")
@@ -156,32 +156,32 @@ def parse(name: str, text: str) -> Service:
         start_seconds=seconds(start_timeout),
         kill_signal=last("Service", "KillSignal", "SIGTERM"),
         kill_mode=last("Service", "KillMode", "control-group"),
-        remain=_truth(last("Service", "RemainAfterExit", "no")),
+        remain=_parse_bool(last("Service", "RemainAfterExit", "no")),
         folder=last("Service", "WorkingDirectory", "/"),
         environment=environment,
-        environment_files=tuple((v.lstrip("-"), v.startswith("-")) for v in every("EnvironmentFile")),
+        environment_files=tuple((v.lstrip("-"), v.startswith("-")) for v in all_values("EnvironmentFile")),
         limits=_limits(entries),
         umask=int(last("Service", "UMask", "0022"), 8),
         nice=_nice(last("Service", "Nice")),
         user=last("Service", "User"),
-        state_folders=tuple(w for v in every("StateDirectory") for w in v.split()),
-        run_folders=tuple(w for v in every("RuntimeDirectory") for w in v.split()),
+        state_folders=tuple(w for v in all_values("StateDirectory") for w in v.split()),
+        run_folders=tuple(w for v in all_values("RuntimeDirectory") for w in v.split()),
         limit_interval=seconds(last("Unit", "StartLimitIntervalSec", "10s")),
         limit_burst=int(last("Unit", "StartLimitBurst", "5")),
-        exit_ok=frozenset(int(w) for v in every("SuccessExitStatus") for w in v.split() if w.isdigit()),
-        wanted_by=tuple(w for v in every("WantedBy", "Install") for w in v.split()),
-        assert_paths=tuple(every("AssertPathExists", "Unit")),
-        wants=tuple(w for v in every("Wants", "Unit") for w in v.split()),
+        exit_ok=frozenset(int(w) for v in all_values("SuccessExitStatus") for w in v.split() if w.isdigit()),
+        wanted_by=tuple(w for v in all_values("WantedBy", "Install") for w in v.split()),
+        assert_paths=tuple(all_values("AssertPathExists", "Unit")),
+        wants=tuple(w for v in all_values("Wants", "Unit") for w in v.split()),
         part_of=part_of,
-        has_dynamic_user=_truth(last("Service", "DynamicUser")),
-        keeps_run_folders=_truth(last("Service", "RuntimeDirectoryPreserve")),
+        has_dynamic_user=_parse_bool(last("Service", "DynamicUser")),
+        keeps_run_folders=_parse_bool(last("Service", "RuntimeDirectoryPreserve")),
         may_notify=kind == "notify" or last("Service", "NotifyAccess", "none") != "none",
         identifier=last("Service", "SyslogIdentifier"),
     )
 
 
 def seconds(text: str) -> float:
-    """Return the seconds of a systemd time span, such as `5`, `100ms`, `1min 30s` or `infinity`."""
+    """Convert a systemd time span, such as `5`, `100ms`, `1min 30s` or `infinity`, to seconds."""
     text = text.strip()
     if text == "infinity":
         return float("inf")
@@ -213,8 +213,8 @@ def environment_file(text: str) -> dict[str, str]:
     """Return the variables in an EnvironmentFile."""
     values: dict[str, str] = {}
     for line in text.splitlines():
-        key, found, value = line.strip().partition("=")
-        if found and not key.startswith(("#", ";")):
+        key, separator, value = line.strip().partition("=")
+        if separator and not key.startswith(("#", ";")):
             values[key.strip()] = " ".join(shlex.split(value))
     return values
 
@@ -228,8 +228,8 @@ def _entries(text: str) -> list[tuple[str, str, str]]:
         if line.startswith("[") and line.endswith("]"):
             section = line[1:-1]
             continue
-        key, found, value = line.partition("=")
-        if not found:
+        key, separator, value = line.partition("=")
+        if not separator:
             raise BadUnitFile(f"not an assignment: {line!r}")
         entries.append((section, key.strip(), value.strip()))
     return entries
@@ -260,5 +260,5 @@ def _nice(text: str) -> int | None:
     return int(text)
 
 
-def _truth(text: str) -> bool:
+def _parse_bool(text: str) -> bool:
     return text.lower() in ("yes", "true", "on", "1")
