@@ -1,4 +1,4 @@
-"""The program `localjuju`: its commands and options, and where it differs from `juju`. No run is needed."""
+"""The `localjuju` program: its commands and options, and how it differs from `juju`. These tests start no run."""
 
 import json
 import os
@@ -17,7 +17,7 @@ NO_EXTRAS = {"attach_storage": [], "extra_address": []}
 
 
 class FakeRun:
-    """Records the requests of all clients, and answers from `answers`."""
+    """Records the requests of all clients, and responds from `answers`."""
 
     def __init__(self, capsys):
         self.asked = []
@@ -116,7 +116,7 @@ def run(monkeypatch, capsys, tmp_path):
         *((verb, verb, {}) for verb in ("restart-all", "stop-juju", "start-juju")),
     ],
 )
-def test_command_sends_its_options_without_asking(run, line, verb, params):
+def test_command_sends_its_options_without_prompting(run, line, verb, params):
     assert run.type(line)[0] == 0
     assert run.asked == [(verb, params)]
 

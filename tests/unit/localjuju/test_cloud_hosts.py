@@ -1,4 +1,4 @@
-"""What an instance's specification may put on the disk of its host."""
+"""Which files an instance's spec may write to its host's disk."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def member(name: str, kind: bytes = tarfile.REGTYPE, mode: int = 0o640, link: st
     return info
 
 
-def test_an_archive_is_unpacked_below_its_folder(tmp_path: Path):
+def test_archive_is_unpacked_into_its_directory(tmp_path: Path):
     spec = archive((member("a/b.py"), b"b"), (member("empty", tarfile.DIRTYPE), b""), (member("c", mode=0o4755), b"c"))
 
     write_files(tmp_path, spec)
@@ -53,7 +53,7 @@ def test_an_archive_is_unpacked_below_its_folder(tmp_path: Path):
     ],
     ids=lambda info: info.name,
 )
-def test_archive_cannot_write_outside_its_folder(tmp_path: Path, bad: tarfile.TarInfo):
+def test_archive_cannot_write_outside_its_directory(tmp_path: Path, bad: tarfile.TarInfo):
     disk = tmp_path / "a/b/disk"
     disk.mkdir(parents=True)
 

@@ -1,4 +1,4 @@
-"""The order of hooks, as Juju's uniter decides it, without any unit."""
+"""Hook ordering, which follows Juju's uniter. These tests use no real unit."""
 
 import dataclasses
 
@@ -17,7 +17,7 @@ def facts(members=None, **changes):
 
 
 def play(seen, now, most=50):
-    """Run every due hook to its good end. Returns their names with the remote unit."""
+    """Run every due hook successfully. Return the hook names with their remote units."""
     told = []
     while (hook := events.next_hook(seen, now)) is not None:
         told.append(f"{hook.name} {hook.remote_unit}".strip())
@@ -195,7 +195,7 @@ def test_reboot_runs_start_first_even_on_a_dying_unit():
         assert then is None or told[1:] == then
 
 
-def test_a_new_charm_brings_upgrade_charm_and_config_changed():
+def test_new_charm_triggers_upgrade_charm_and_config_changed():
     assert play(settled(facts()), facts(charm=1)) == ["upgrade-charm", "config-changed"]
 
 

@@ -52,7 +52,7 @@ def test_a_packed_charm_keeps_its_modes_and_links(tmp_path):
     assert (tmp_path / "staged/link").readlink().name == "dispatch"
 
 
-def test_a_new_charm_keeps_the_state_that_ops_stores_in_its_folder(tmp_path):
+def test_installing_a_new_charm_preserves_ops_stored_state(tmp_path):
     charm = charm_files.stage(pulse_run.CHARM, tmp_path / "staged", 0)
     target = tmp_path / "unit"
     charm_files.install(charm, target)
@@ -184,7 +184,7 @@ def test_action_parameters_are_typed_and_have_defaults():
 @pytest.mark.parametrize(
     "given", [{}, {"s": "x", "n": "one"}, {"s": "x", "n": "true"}, {"s": "x", "z": "1"}, {"s": "x", "e": "c"}]
 )
-def test_parameters_that_do_not_fit_are_refused(given):
+def test_invalid_action_parameters_are_rejected(given):
     with pytest.raises(actions.BadParameters):
         actions.parameters(ACTIONS, "do", given)
 

@@ -1,4 +1,4 @@
-"""The hook commands in the exact forms that ops uses, against a model without any process."""
+"""The hook commands, called exactly as ops calls them, against an in-process model."""
 
 import dataclasses
 import json
@@ -20,7 +20,7 @@ from models import localjuju_model as models
 
 
 class Asker:
-    """Two units, the first of them the leader, and a hook on one."""
+    """Two units, of which the first is the leader, and a hook running on one of them."""
 
     def __init__(self, folder: Path) -> None:
         self.model = Model("test", ModelSettings())
@@ -73,7 +73,7 @@ def test_unknown_relation_or_unit_gives_jujus_error(ask):
     assert (answer.code, answer.err.startswith("ERROR ")) == (1, True)
 
 
-def test_relation_set_reads_a_file_and_deletes_with_the_empty_text(ask):
+def test_relation_set_reads_a_file_and_deletes_keys_with_empty_values(ask):
     ask.ok("relation-set -r peer:0 --file -", '{"a": "1", "ingress-address": ""}')
     ask.ok("relation-set -r peer:0 --app --file -", '{"b": "2"}')
     ask.context.commit()
@@ -98,7 +98,7 @@ def test_leadership_config_and_network(ask):
     assert ask.ok("is-leader --format=json") is False
 
 
-def test_the_leaders_settings_take_effect_at_once(ask):
+def test_leader_settings_take_effect_immediately(ask):
     ask.ok("leader-set word=first")
     ask.enter(1)
 
@@ -122,7 +122,7 @@ def test_a_unit_sees_the_options_of_the_charm_that_it_runs(ask):
     assert ask.ok("config-get --format=json") == {"level": 3, "name": True, "new": "x"}
 
 
-def test_an_extra_binding_has_its_space_s_addresses_and_no_relation(ask):
+def test_extra_binding_has_addresses_from_its_space_and_no_relation(ask):
     app = ask.model.app("app")
     ask.model.topology.add_subnet("10.88.0.0/24", "mgmt")
     ask.model.topology.add_address(ask.units[0].machine, "10.88.0.5/24")
@@ -215,7 +215,7 @@ def test_secrets_have_revisions_labels_and_owners(ask):
     ask.context.commit()
     assert list(ask.model.secrets.get(secret).revisions) == [2]
 
-    # As in Juju, the owner can be asked for it once more when a reader has left, and removing it again is no error.
+    # As in Juju, the owner may be asked again after a reader leaves, and removing the revision twice is not an error.
     assert ask.model.facts(ask.units[0]).obsolete == ()
     ask.model.remove_unit(ask.units[1], orderly=True)
     assert ask.model.facts(ask.units[0]).obsolete == ((secret.rpartition("/")[2], 1, 1),)
@@ -240,7 +240,7 @@ def test_an_expiry_is_shown_in_utc(ask, given, shown):
 
 
 @pytest.mark.parametrize("given", ["soon", "24", "2099-01-02", "Tomorrow"])
-def test_an_expiry_that_is_no_time_and_no_duration_is_refused(ask, given):
+def test_invalid_expiry_is_rejected(ask, given):
     assert "not valid" in ask(f"secret-add --expire {given} word=value").err
 
 

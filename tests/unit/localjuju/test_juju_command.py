@@ -1,4 +1,4 @@
-"""The program `juju`: which words it takes, what it asks the daemon for, and how it ends. No run is needed."""
+"""The `juju` program: its arguments, its requests to the daemon and its exit status. These tests start no run."""
 
 import io
 import json
@@ -16,7 +16,7 @@ TASK = {"id": "7", "unit": "app/0", "status": "completed", "results": {"return-c
 
 
 class FakeModels:
-    """A controller with two models. It keeps what they are asked, and answers from `answers`."""
+    """A controller with two models. It records their requests, and responds from `answers`."""
 
     def __init__(self):
         self.asked = []
@@ -119,7 +119,7 @@ def test_remove_unit_does_not_ask_with_no_prompt(juju):
         ("scp app/0:x", "at least two arguments required"),
     ],
 )
-def test_wrong_usage_ends_with_2_and_changes_nothing(juju, line, reason):
+def test_usage_error_exits_with_2_and_changes_nothing(juju, line, reason):
     code, _, err = juju(line)
 
     assert (code, juju.models.asked) == (2, [])
@@ -168,7 +168,7 @@ def test_switch_stores_the_current_model_in_models_yaml(juju, monkeypatch, tmp_p
     ("changes", "code", "said"),
     [
         ({}, 0, ""),
-        ({"status": "failed", "message": "as always"}, 0, ""),  # The charm has called action-fail, and ended with 0.
+        ({"status": "failed", "message": "as always"}, 0, ""),  # The charm called action-fail and exited with 0.
         ({"results": {"return-code": 3}}, 1, 'the following task failed:\n - id "7" with return code 3'),
         ({"status": "running"}, 1, "timed out waiting for results from: unit app/0"),
     ],

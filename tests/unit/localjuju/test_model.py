@@ -27,7 +27,7 @@ def context(model, unit):
     return HookContext("c", model, unit, model.facts(unit))
 
 
-def test_unit_numbers_and_addresses_are_never_used_again(model):
+def test_unit_numbers_and_addresses_are_never_reused(model):
     first = add(model)
     model.remove_unit(first, orderly=True)
 
@@ -69,7 +69,7 @@ def test_a_refresh_that_juju_refuses_leaves_the_old_charm(juju, news, refusal):
     assert app.charm is CHARM
 
 
-def test_a_refused_address_uses_up_no_number(model):
+def test_rejected_address_does_not_consume_a_number(model):
     with pytest.raises(Refused, match="in use"):
         add(model, "10.77.0.1/24")
 
@@ -139,7 +139,7 @@ def test_databag_reads_are_repeatable_within_a_hook(model):
     assert hook.read_bag(relation, writer.name, app=False) == before
 
 
-def test_dying_unit_leaves_scope_at_once_and_keeps_its_lease(model):
+def test_dying_unit_leaves_scope_immediately_and_keeps_its_lease(model):
     leaver, other = add(model), add(model)
     model.tick_leases(0)
 
@@ -187,12 +187,12 @@ def test_unit_removed_before_install_never_enters_scope(model):
     unit = model.add_unit(model.app("app"), [])
     model.start_dying(unit)
 
-    model.enter_scope(unit)  # Its install hook was running and ends now.
+    model.enter_scope(unit)  # Its install hook was already running, and finishes now.
 
     assert model.facts(stays).relations[0].members == {}
 
 
-def test_a_removed_application_goes_with_its_last_unit_and_its_name_can_be_used_again(model):
+def test_removed_application_disappears_with_its_last_unit_and_frees_its_name(model):
     unit = add(model)
     model.secrets.add("s", "app", {"k": "v"}, 0.0)
 
@@ -339,7 +339,7 @@ class TestLease:
         assert not lease.tick(100, ["b", "a"])
         assert lease.holder == "a"
 
-    def test_a_dead_holders_lease_runs_out_first(self):
+    def test_dead_holders_lease_must_expire_before_a_new_election(self):
         lease = Lease(5)
         lease.tick(0, ["a"])
         lease.tick(10, ["a", "b"])

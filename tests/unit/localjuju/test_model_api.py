@@ -1,4 +1,4 @@
-"""Juju's API as localjuju serves it, on a model without machines. tests/integration drives it by python-libjuju."""
+"""localjuju's Juju API, on a model without machines. tests/integration exercises it with python-libjuju."""
 
 import asyncio
 import base64
@@ -25,7 +25,7 @@ UUID = "5c0ffee5-0000-4000-8000-000000000000"
 
 
 class Run(ModelRun):
-    """A model in this process. `asked` has the verbs that change something."""
+    """An in-process model. `asked` records the commands that change something."""
 
     def __init__(self):
         super().__init__("test", UUID, None)
@@ -97,7 +97,7 @@ class Connection:
 
 
 def serve(story):
-    """Run a story with the served model, a port, and a way to connect to the model."""
+    """Run a scenario, passing it the served model, the port and a function that connects to the model."""
 
     async def run():
         made, controller = client_files.identity("127.0.0.1"), OneModel()
@@ -115,7 +115,7 @@ def serve(story):
     asyncio.run(run())
 
 
-def test_a_model_that_ends_while_models_are_listed_is_left_out(tmp_path):
+def test_model_that_stops_during_listing_is_omitted(tmp_path):
     class Models:
         names = staticmethod(lambda: ["ending"])
         client = staticmethod(lambda _: client.Client(tmp_path))
@@ -179,7 +179,7 @@ def test_a_watcher_reports_all_entities_then_changes_and_the_end_of_the_model():
     serve(story)
 
 
-def test_an_action_is_enqueued_and_its_result_asked_for_later():
+def test_action_is_enqueued_and_its_result_fetched_later():
     async def story(run, connected, _):
         async with connected() as connection:
             await connection.login()
@@ -255,7 +255,7 @@ APP, UNIT = {"application-tag": "application-app", "force": False}, {"unit-tag":
         ),
     ],
 )
-def test_a_change_is_handed_to_the_daemon(facade, method, params, verb, asked):
+def test_changes_are_forwarded_to_the_daemon(facade, method, params, verb, asked):
     async def story(run, connected, _):
         add(run.model)
         version = {"Application": 20, "MachineManager": 10, "ModelConfig": 3}[facade]

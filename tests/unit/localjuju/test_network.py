@@ -1,4 +1,4 @@
-"""Subnets, spaces, network-get's answer, and which packets a cut drops."""
+"""Subnets, spaces, network-get's output, and which packets a cut drops."""
 
 import asyncio
 import ipaddress
@@ -65,7 +65,7 @@ def test_network_get_gives_subnets_without_host_bits(topology):
     assert info["egress-subnets"] == ["10.77.0.10/32"]
 
 
-def test_ipv6_subnets_work_like_any(topology):
+def test_ipv6_subnets_are_supported(topology):
     topology.add_subnet("fd00:77::/64", "six")
 
     _, address = topology.add_address(0, "fd00:77::/64")
@@ -129,7 +129,7 @@ class TestCut:
 
 @pytest.mark.parametrize("survives", [False, True])
 def test_device_already_removed_by_the_kernel_is_ignored(topology, monkeypatch, survives):
-    # A host that has ended takes its end of the cable along, and with it ours: before, while or after we do.
+    # When a host goes down, the kernel removes both ends of its veth pair, possibly while we are removing ours.
     present = {"u0e0"}
 
     async def command(*argv, stdin=""):

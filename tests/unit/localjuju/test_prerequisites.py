@@ -1,4 +1,4 @@
-"""localjuju.prerequisites: a machine that cannot hold a run is told what it needs."""
+"""localjuju.prerequisites reports what is missing on a machine that cannot host a run."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Providing, attaching and detaching a model's storages."""
+"""Creating, attaching and detaching a model's storage volumes."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""What systemctl answers on a unit."""
+"""The output of systemctl on a unit."""
 
 import asyncio
 
@@ -6,7 +6,7 @@ from localjuju import tool_wire
 from localjuju.systemd import supervisor, systemctl, unit_file
 
 
-def test_timers_that_run_are_listed_with_their_services():
+def test_active_timers_are_listed_with_their_services():
     services = supervisor.Supervisor()
     for name, state in (("backup.timer", "active"), ("stopped.timer", "inactive"), ("web.service", "active")):
         spec = unit_file.parse(name, "[Service]\nExecStart=/bin/true\n")

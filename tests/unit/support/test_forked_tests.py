@@ -1,4 +1,4 @@
-"""tests/support/plugins/forked_tests.py: forks report what one process would, and no test is lost without a word."""
+"""tests/support/plugins/forked_tests.py: forks report the same results as one process, and no test is silently lost."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_that_is_left_out():
 """
 
 
-def test_forks_report_as_one_process_does_and_a_lost_one_fails_its_test(tmp_path: Path):
+def test_forks_report_like_one_process_and_a_dead_fork_fails_its_test(tmp_path: Path):
     (tmp_path / "conftest.py").write_text(CONFTEST)
     for name, text in (("a", TESTS), ("b", TESTS), ("ends", ENDS)):
         (tmp_path / f"test_{name}.py").write_text(text)

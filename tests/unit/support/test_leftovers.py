@@ -1,4 +1,4 @@
-"""tests/functional/conftest.py: what a failed test leaves open is not found in the next."""
+"""tests/functional/conftest.py: resources that a failed test leaks do not make the next test fail."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 FUNCTIONAL = Path(__file__).parents[2] / "functional"
-# pytest treats its own failures and other people's exceptions differently.
+# pytest treats its own failures differently from other exceptions.
 TESTS = """
 import gc, pytest, socket
 
@@ -32,13 +32,13 @@ def test_after_that():
 
 
 @pytest.mark.parametrize(("freed", "outcome"), [(True, "2 failed, 2 passed"), (False, "4 failed")])
-def test_a_failed_test_is_blamed_alone(tmp_path: Path, freed: bool, outcome: str):
+def test_leak_in_a_failed_test_does_not_fail_the_next(tmp_path: Path, freed: bool, outcome: str):
     (tmp_path / "test_four.py").write_text(TESTS)
     if freed:
         shutil.copy(FUNCTIONAL / "conftest.py", tmp_path)
 
     command = [sys.executable, "-m", "pytest", "-q", "-W", "error", "-c", "/dev/null", "--rootdir", str(tmp_path)]
-    # Without the plugins that other tools have brought along: they take longer than the tests.
+    # Disable third-party plugins, which take longer to load than the tests take to run.
     plain = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     ran = subprocess.run([*command, str(tmp_path)], capture_output=True, text=True, timeout=60, cwd=tmp_path, env=plain)
 

@@ -1,4 +1,4 @@
-"""A message with a wrong fact does not pass."""
+"""Fact matching ignores a message's wording, but rejects a wrong fact."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from message_facts import has_facts
 FACTS = ("controller 1", "10.0.0.4", "--force")
 
 
-def test_the_words_between_the_facts_are_free():
+def test_wording_between_the_facts_is_ignored():
     assert has_facts("controller 1 has left 10.0.0.4: repeat this with --force", *FACTS)
 
 

@@ -1,4 +1,4 @@
-"""What `tox -e mutation` makes of a run, and that its list keeps up with the tree."""
+"""How `tox -e mutation` interprets a test run, and whether its list of changes still matches the source."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ REPORT = '<testsuites><testsuite><testcase><{} message="{}"/></testcase></testsu
 
 @pytest.mark.parametrize("change", CHANGES, ids=lambda change: change.breaks)
 def test_a_known_bad_change_names_what_exists(change: Change):
-    """Where something was renamed, rename it in tests/support/mutation/changes/."""
+    """If something was renamed, rename it in tests/support/mutation/changes/ too."""
     file, _, test = change.test.partition("::")
     name = re.escape(change.where.rpartition(":")[2].rpartition(".")[2])
 
@@ -66,7 +66,7 @@ def test_only_a_test_that_fails_by_itself_has_caught_a_change(status: int, repor
     assert mutation.verdict(status, report).word == word
 
 
-def test_a_change_is_seen_by_every_importer_and_taken_back(tmp_path: Path):
+def test_mutation_affects_every_importer_and_is_reverted(tmp_path: Path):
     rule, user = tmp_path / "lib" / "rule.py", tmp_path / "test_rule.py"
     rule.parent.mkdir()
     shutil.copy(ROOT / "pyproject.toml", tmp_path)  # It keeps pytest from loading plugins that take seconds.

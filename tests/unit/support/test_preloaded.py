@@ -37,7 +37,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
 
 def test_fork_matches_a_new_interpreter(environment: dict[str, str]):
     words = ["3", "ä b"]
-    preloaded.Run("told", words, environment).end(20)  # The next one comes from a server that runs already.
+    preloaded.Run("told", words, environment).end(20)  # The next one is forked from a server that is already running.
 
     done = preloaded.Run("told", words, {**environment, "NEW": "1"}, "typed").end(20)
 

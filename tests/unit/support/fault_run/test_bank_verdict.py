@@ -1,4 +1,4 @@
-"""The verdict of the fault runs of local reads finds each kind of wrong history."""
+"""The checker for fault runs of local reads detects each kind of anomaly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The verdict on the chain of transactions and autocommit writes finds each kind of anomaly."""
+"""The checker for the chain of transactions and autocommit writes detects each kind of anomaly."""
 
 import pytest
 

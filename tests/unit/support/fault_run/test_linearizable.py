@@ -147,7 +147,7 @@ def test_history_of_a_correct_register_is_always_accepted(seed: int):
 
 
 def explained_by_some_order(ops: list[Op]) -> bool:
-    """The definition itself, tried for every order and every choice of indefinite operations."""
+    """Check linearizability by brute force, trying every order and every subset of the indefinite operations."""
     certain = [op for op in ops if op.outcome == "acknowledged"]
     maybe = [op for op in ops if op.outcome == "indefinite" and op.kind != "read"]
     for count in range(len(maybe) + 1):
@@ -170,12 +170,12 @@ def test_checker_agrees_with_brute_force_on_small_histories(seed: int):
     rng = random.Random(seed)
     ops = real_history(rng, 5, 3)
     values = [None, *(op.value for op in ops if op.kind != "read")]
-    # Spoil some answers, so that about half of the histories are wrong.
+    # Corrupt some results, so that about half of the histories are wrong.
     spoilt = [replace(op, value=rng.choice(values)) if op.kind == "read" and rng.random() < 0.5 else op for op in ops]
     assert (problem(spoilt) is None) == explained_by_some_order(spoilt)
 
 
-def test_a_long_history_is_judged_quickly_and_its_one_stale_read_found():
+def test_single_stale_read_in_a_long_history_is_found_quickly():
     rng = random.Random(7)
     ops = real_history(rng, 4000, 6)
     assert problem(ops) is None

@@ -1,4 +1,4 @@
-"""The verdict on machines, checked with logs that are wrong on purpose."""
+"""The machine checker, tested with deliberately wrong logs."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_a_start_that_failed_may_be_repeated():
         ([], [row("a", "error")], "is error at the end"),
     ],
 )
-def test_each_broken_promise_is_seen(events: list[str], rows: list[dict[str, Any]], problem: str):
+def test_each_violation_is_detected(events: list[str], rows: list[dict[str, Any]], problem: str):
     verdict = machine_verdict.judge(log(*events), ["a"], rows)
 
     assert any(problem in told for told in verdict.problems), verdict

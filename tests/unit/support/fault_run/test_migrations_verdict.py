@@ -1,4 +1,4 @@
-"""The verdict on migrations under readers finds each kind of anomaly."""
+"""The checker for migrations during reads detects each kind of anomaly."""
 
 import pytest
 

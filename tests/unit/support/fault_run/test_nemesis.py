@@ -1,4 +1,4 @@
-"""The random order of the faults by size: each fault once, at a point where it is possible."""
+"""The random assignment of faults to cluster sizes: each fault occurs once, at a size where it is possible."""
 
 from __future__ import annotations
 

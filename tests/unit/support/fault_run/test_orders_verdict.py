@@ -1,4 +1,4 @@
-"""The verdict on transactions from many threads finds each kind of anomaly."""
+"""The checker for multi-threaded transactions detects each kind of anomaly."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The verdict of a fault run, checked with histories that keep and break each promise."""
+"""The fault run checker, tested with histories that satisfy and violate each guarantee."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ LAST = {
 
 
 class Story:
-    """Events one after another, a second each."""
+    """Builds a history of sequential events, one per second."""
 
     def __init__(self) -> None:
         self.events: list[dict[str, Any]] = []
