@@ -1,7 +1,7 @@
-"""Checks the facts of a message, such as a name, a number or a command, and leaves its wording free.
+"""Checks that a message contains certain facts, such as a name, a number or a command, regardless of its wording.
 
-The facts must stand in one line, in the given order, and as whole words. So "controller 1" does not match
-"controller 10", and two numbers cannot change places.
+The facts must appear on one line, in the given order, and as whole words. So "controller 1" does not match "controller
+10", and two numbers cannot be swapped.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import re
 
 
 def with_facts(*facts: object) -> str:
-    """Return a regular expression, as for the `match` of `pytest.raises`."""
+    """Return a regular expression for these facts, suitable for the `match` argument of `pytest.raises`."""
     return ".*".join(_as_whole_words(str(fact)) for fact in facts)
 
 

@@ -9,8 +9,8 @@ import sys
 def python_calls():
     """Yield a list that receives the name of each function that this thread calls.
 
-    The garbage collector is off meanwhile. It would add Hypothesis's callback, and the finalizers of objects that
-    earlier tests left.
+    The garbage collector is disabled during the block. Otherwise the list would include Hypothesis's callback and the
+    finalizers of objects left by earlier tests.
     """
     calls = []
     gc.disable()

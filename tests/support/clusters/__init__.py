@@ -1,1 +1,1 @@
-"""Real nodes, members and controllers that a test starts, and the ways to reach them."""
+"""Real nodes, members and controllers for tests, and helpers for connecting to them."""

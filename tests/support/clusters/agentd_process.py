@@ -1,4 +1,4 @@
-"""agentd as a process, and what it shows."""
+"""Runs agentd as a process and inspects its state."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def until(ask: Callable[[], Any], what: str, seconds: float = 20) -> Any:
 
 
 class Agentd:
-    """The process. `around`: the beginning of a command line that runs it elsewhere, as in a run of localjuju."""
+    """One agentd process. `around` is a command prefix that runs it elsewhere, such as inside a localjuju run."""
 
     def __init__(self, conf: Path, around: Sequence[str] = ()) -> None:
         self.conf = conf

@@ -16,13 +16,13 @@ PORT = 17070
 
 
 def form(cluster: Cluster, count: int) -> None:
-    """Bring up controllers whose API answers."""
+    """Start the controllers and wait until their APIs respond."""
     cluster.form(count)
     cluster.wait(lambda: all(api(cluster, n).get("listening") for n in range(count)), "the API is served")
 
 
 def api(cluster: Cluster, n: int) -> dict[str, Any]:
-    """What the dependency engine's report says of the API server."""
+    """Return the API server's entry in the dependency engine's report."""
     report = cluster.request(n, "GET", "/report")[1]["manifolds"]["api-server"]
     found: dict[str, Any] = report.get("report") or {}
     return found

@@ -1,4 +1,4 @@
-"""A real API server on a loopback address, over fakes: real TLS with the charm's own certificates, real connections."""
+"""A real API server on a loopback address, backed by fakes. It uses real TLS with the charm's certificates."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ Play = Callable[["Served"], Awaitable[None]]
 
 
 class Served:
-    """One running server, and ways to talk to it."""
+    """A running server, and helpers for connecting to it."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class Served:
         self._running = asyncio.create_task(self.server.run(self.listener))
 
     async def stop(self) -> None:
-        """End it as a controller ends; nothing listens at its address afterwards."""
+        """Stop the server as a controller would. Afterwards nothing listens at its address."""
         if self._running is not None:
             self._running.cancel()
             with contextlib.suppress(asyncio.CancelledError):
@@ -87,7 +87,7 @@ class Served:
 
     @property
     def context(self) -> ssl.SSLContext:
-        """A context of the test's own, which it may change."""
+        """Return a new TLS context that the test is free to modify."""
         return connection.client_context.__wrapped__(self.ca_cert)
 
     async def connect(self, **told: Any) -> Connection:
@@ -101,11 +101,11 @@ class Served:
         return made
 
     async def raw(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """A TLS connection on which anything may be sent."""
+        """Open a raw TLS connection, on which the test can send any bytes."""
         return await asyncio.open_connection(self._host, self.port, ssl=self.context, server_hostname="x")
 
     async def get(self, path: str, *headers: str) -> tuple[int, str]:
-        """Ask as a browser does. Return the status and the body."""
+        """Send an HTTP GET request. Return the status and the body."""
         reader, writer = await self.raw()
         head = "\r\n".join([f"GET {path} HTTP/1.1", "Host: x", *headers])
         writer.write(f"{head}\r\n\r\n".encode())
@@ -120,7 +120,7 @@ class Served:
 
 @contextlib.asynccontextmanager
 async def serving(root: Path, limits: Limits | None = None) -> AsyncIterator[Served]:
-    """Run a server for as long as the block takes."""
+    """Run a server for the duration of the block."""
     served = Served(root, limits)
     await served.start()
     try:
@@ -130,7 +130,7 @@ async def serving(root: Path, limits: Limits | None = None) -> AsyncIterator[Ser
 
 
 def serve(root: Path, play: Play, limits: Limits | None = None) -> None:
-    """Run `play` against a server of its own, and find nothing left behind."""
+    """Run `play` against a new server, then check that no task was leaked."""
 
     async def run() -> None:
         async with serving(root, limits) as served:
@@ -142,7 +142,7 @@ def serve(root: Path, play: Play, limits: Limits | None = None) -> None:
 
 
 async def until(fact: Callable[[], object], what: str, seconds: float = 10) -> None:
-    """Poll a fact of this process until it is true."""
+    """Poll a condition until it is true."""
     deadline = asyncio.get_running_loop().time() + seconds
     while not fact():
         assert asyncio.get_running_loop().time() < deadline, f"not within {seconds} s: {what}"

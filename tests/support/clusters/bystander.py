@@ -1,8 +1,8 @@
-"""An observer that polls the row of one lease while faults hit its holders.
+"""An observer that polls one lease's row while faults hit the lease's holders.
 
-It reports when the row last changed, which holder changed it, and its own longest wait for an answer. That wait
-measures the delay of the database and the machine. A time limit that adds it tests only the leases, however busy the
-machine is.
+It reports when the row last changed, which holder changed it, and its own longest wait for a response. That wait
+measures the delay caused by the database and the machine. Adding it to a time limit makes the limit test only the
+leases, however busy the machine is.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ POLL_SECONDS = 0.05
 
 @dataclass(frozen=True)
 class Change:
-    """A state of the row and its holder's heartbeat, and when the first answer that had it came."""
+    """A state of the row and its holder's heartbeat, and the time when it was first observed."""
 
     at: float
     holder: str
@@ -31,7 +31,7 @@ class Change:
 
 
 class Bystander:
-    """A context manager with a thread of its own. `connector` is that of a Database, and nobody else's."""
+    """A context manager that polls on its own thread. `connector` is a Database connector that must not be shared."""
 
     def __init__(self, connector: Any, key: Key) -> None:
         self._connector = connector
@@ -57,14 +57,14 @@ class Bystander:
         return bool(self._changes)
 
     def longest_wait(self, since: float, until: float) -> float:
-        """Return the longest time between two answers that touches this span, without the pause between two looks."""
+        """Return the longest gap between two responses that overlaps this interval, minus the polling interval."""
         answers = list(self._answers)
         before = max((at for at in answers if at <= since), default=since)
         times = [before, *(at for at in answers if since < at < until), until]
         return max(0.0, max(b - a for a, b in itertools.pairwise(times)) - POLL_SECONDS)
 
     def last_change_by(self, holder: str, until: float) -> float:
-        """Return when the last change that this holder made before `until` was first seen."""
+        """Return when the holder's last change before `until` was first observed."""
         return max(change.at for change in list(self._changes) if change.holder == holder and change.at <= until)
 
     def _run(self) -> None:

@@ -1,4 +1,4 @@
-"""Two ways to carry the database `main` through a cluster's life: bare nodes, which are quick, and whole members."""
+"""Two ways to take the `main` database through a cluster's lifecycle: bare nodes (fast) and full members."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _MANIFEST = archive.Manifest(
 
 
 def _until_snapshot(directory: Path) -> Iterator[int]:
-    """Yield numbers for small writes, until the node has a snapshot of all that it has now."""
+    """Yield numbers for small writes until the node has a snapshot that covers its current log."""
     last = disk_log.last_entry_on_disk(directory)
     assert last is not None
     for number in range(1, _MAX_FILLING):
@@ -45,7 +45,7 @@ def _until_snapshot(directory: Path) -> Iterator[int]:
 
 
 class Nodes:
-    """Nodes in this process. `write` and `read` return None if SQLite refuses the statement."""
+    """Nodes in this process. `write` and `read` return None if SQLite rejects the statement."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -133,7 +133,7 @@ class Nodes:
 
 
 class Services:
-    """Three members in processes of their own, used through the DB-API and the command `dbaccessor`."""
+    """Three members in separate processes, used through the DB-API and the `dbaccessor` command."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -185,7 +185,7 @@ class Services:
         assert not list(self._folder.glob("?/aside/*"))
 
     def join(self) -> None:
-        """Let each member in turn lose its disk, and join again."""
+        """Wipe each member's disk in turn, and let it rejoin."""
         for member in range(3):
             self._wait_until_healthy()
             self._members.kill(member)
@@ -205,7 +205,7 @@ class Services:
 
     def restore(self, file: Path) -> None:
         self._stop()
-        self._command("restore", 2, file, "--put-aside", "--force")  # The others may be the first to start.
+        self._command("restore", 2, file, "--put-aside", "--force")  # The other members may start first.
         self._start()
 
     def export(self, file: Path) -> None:

@@ -1,4 +1,4 @@
-"""Tells from outside which path transactions have taken: by a member's metrics, and by the client's log."""
+"""Determines which commit path transactions took, from a member's metrics and from the client's log."""
 
 import collections
 import contextlib
@@ -12,7 +12,7 @@ _METRICS_PORT = 17667
 
 
 def read(host):
-    """Return how many commits the member at `host` has led, by path. Raises OSError if it does not answer."""
+    """Return how many commits the member at `host` has led, by path. Raises OSError if it does not respond."""
     with contextlib.closing(http.client.HTTPConnection(host, _METRICS_PORT, timeout=10)) as connection:
         try:
             connection.request("GET", "/metrics")
@@ -28,10 +28,10 @@ def read(host):
 
 
 class Log(logging.Handler):
-    """A context manager that collects what this process logs about its transactions on the replica.
+    """A context manager that collects this process's log messages about local transactions.
 
-    - `reasons`: how often each reason has sent a transaction to the leader
-    - `refusals`: the warnings that the leader has refused what the replica had accepted. Each one is a bug.
+    - `reasons`: how often each reason sent a transaction to the leader.
+    - `refusals`: warnings that the leader rejected something that the replica had accepted. Each one is a bug.
     """
 
     def __init__(self):

@@ -1,4 +1,4 @@
-"""A cluster whose controllers have hosts of their own, which can be cut off from each other by DROP."""
+"""A cluster whose controllers run on separate hosts, which can be partitioned with DROP rules."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from localjuju.state import spaces
 
 
 class CutCluster(Cluster):
-    """A cluster whose controllers have hosts of their own on one bridge. To be used in a fresh network namespace."""
+    """A cluster whose controllers have separate hosts on one bridge. Use it in a new network namespace."""
 
     def __init__(self, root: Path, *, mode: Mode = Mode.CHARM, prefix: str = "10.88.0") -> None:
         super().__init__(root, tls=True, mode=mode)
@@ -52,7 +52,7 @@ class CutCluster(Cluster):
         asyncio.run(self._network.connect(n, host.pid))
 
     def cut(self, n: int, way: str) -> None:
-        """Cut n off from all other hosts: `both` ways, or only what goes `out` of it, or `in`."""
+        """Cut host n off from all others. The direction is `both`, `out` (outgoing only) or `in` (incoming only)."""
         others = frozenset(self._hosted) - {n}
         cut = Cut(others, frozenset({n}), one_way=True) if way == "in" else Cut(frozenset({n}), others, way == "out")
         asyncio.run(self._network.cut(cut))

@@ -1,6 +1,6 @@
-"""Real Dqlite nodes for tests: several in this process, or each in a process of its own that can be killed.
+"""Real Dqlite nodes for tests, either in this process or in separate processes that can be killed.
 
-Run as a program (`python -m clusters.dqlite_nodes JSON`) this is the process of one node, which dies with its parent.
+`python -m clusters.dqlite_nodes JSON` runs a single node, which dies with its parent.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from injection import freezing
 from system import preloaded
 
 LATENCY_MS = 10
-# Ten times what anything here needs on an idle machine; only a failing test waits that long.
+# Ten times what any operation here needs on an idle machine. Only a failing test waits this long.
 DEADLINE_SECONDS = 30.0
 
 _T = TypeVar("_T")
@@ -37,7 +37,7 @@ _NUMBERS = itertools.count(1)
 
 
 async def until(ask: Callable[[], Awaitable[_T]], what: str, seconds: float = DEADLINE_SECONDS) -> _T:
-    """Return the first true answer of `ask`; an error counts as no answer. Raises AssertionError at the deadline."""
+    """Return the first truthy result of `ask`, ignoring errors. Raises AssertionError at the deadline."""
     deadline = time.monotonic() + seconds
     last: object = None
     while time.monotonic() < deadline:
@@ -54,7 +54,7 @@ async def until(ask: Callable[[], Awaitable[_T]], what: str, seconds: float = DE
 
 
 async def add(connection: Connection, dqlite_id: int, name: str) -> None:
-    """Send the bare request, without the wait of `ChangeGate`. `assign` and `remove` do the same."""
+    """Send the request directly, without waiting for `ChangeGate`. `assign` and `remove` do the same."""
     await connection.ask(wire.Request(wire.RequestType.ADD, (dqlite_id, name)), wire.Empty, None, changes=True)
 
 
@@ -68,7 +68,7 @@ async def remove(connection: Connection, dqlite_id: int) -> None:
 
 
 class Cluster:
-    """What both kinds of clusters share: asking the nodes. `addresses` tells where a node's name is listened for."""
+    """The node queries that both kinds of cluster share. `addresses` maps a node's name to its listening address."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -96,7 +96,7 @@ class Cluster:
             yield connection
 
     async def leader(self) -> int | None:
-        """Return the index of the node that says of itself that it leads."""
+        """Return the index of the node that reports itself as the leader."""
         for index in sorted(self.running):
             with contextlib.suppress(errors.DbAccessorError, OSError):
                 async with self.connect(index, 1) as connection:
@@ -128,7 +128,10 @@ class Cluster:
         await until(ask, f"{voters} voters, {standbys} stand-bys and {spares} spares")
 
     async def wait_for_equal_logs(self) -> None:
-        """Wait until each running node has every entry. A new voter cannot vote before it has its promotion."""
+        """Wait until every running node has every entry.
+
+        A new voter cannot vote until it has received its promotion.
+        """
 
         async def ask() -> bool:
             return len({disk_log.last_entry_on_disk(self.directory(index)) for index in self.running}) == 1
@@ -136,7 +139,7 @@ class Cluster:
         await until(ask, "equal logs")
 
     async def join(self, index: int) -> None:
-        """Add a node that runs already to the cluster, and give it the highest role that is free."""
+        """Add a running node to the cluster, and give it the highest available role."""
 
         async def ask() -> bool:
             async with self.connect(await self.wait_for_leader()) as connection:
@@ -160,7 +163,7 @@ class Cluster:
         await until(promote, f"{self.name(index)} getting its role")
 
     async def to_leader(self, *, deadline: float) -> Connection:
-        """The connector that Database wants: a fresh connection to the leader."""
+        """Return a new connection to the leader. This implements Database's connector interface."""
         while asyncio.get_running_loop().time() < deadline:
             index = await self.leader()
             if index is not None:
@@ -195,7 +198,7 @@ class Cluster:
 
 
 class InProcess(Cluster):
-    """Nodes in this process, on abstract sockets. `cut` holds names that nobody can connect to."""
+    """Nodes in this process, on abstract sockets. Connections to the names in `cut` fail."""
 
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
@@ -220,7 +223,7 @@ class InProcess(Cluster):
         return stream.detach()
 
     def make(self, index: int, **options: Any) -> node.Node:
-        """Describe a node, with a new id unless it has one; it is not started."""
+        """Define a node without starting it. It gets a new id unless it already has one."""
         self.ids.setdefault(index, node.new_id())
         self.directory(index).mkdir(exist_ok=True)
         return node.Node(
@@ -249,7 +252,7 @@ class InProcess(Cluster):
         return self.start(index, **options)
 
     async def grow(self, count: int, **options: Any) -> None:
-        """Found a cluster and let it grow to this many nodes."""
+        """Bootstrap a cluster and grow it to this many nodes."""
         await asyncio.to_thread(self.found, 0, **options)
         for index in range(1, count):
             await asyncio.to_thread(self.start, index, **options)
@@ -268,9 +271,9 @@ class InProcess(Cluster):
 
 
 class Processes(Cluster):
-    """Each node in a process of its own on a loopback port: can be killed, frozen and thawed.
+    """Nodes in separate processes on loopback ports, which can be killed, frozen and thawed.
 
-    `latency_ms` holds for the nodes that are started from then on.
+    A change to `latency_ms` applies to nodes that are started afterwards.
     """
 
     def __init__(self, folder: Path, count: int, *, guarded: bool = True) -> None:
@@ -282,12 +285,12 @@ class Processes(Cluster):
         self.latency_ms = LATENCY_MS
 
     def from_outside(self) -> Processes:
-        """Return a way to the same nodes for somebody else, who starts and kills nothing."""
+        """Return a second handle to the same nodes, for a client that neither starts nor kills them."""
         return Processes.elsewhere(self.ids, self.ports)
 
     @classmethod
     def elsewhere(cls, ids: Mapping[int, int], ports: Mapping[int, int]) -> Processes:
-        """Return a way to nodes that another process started."""
+        """Return a handle to nodes that another process started."""
         nodes = cls(Path("/nonexistent"), 0)
         nodes.ids, nodes.ports, nodes.running = dict(ids), dict(ports), set(ids)
         return nodes
@@ -308,7 +311,7 @@ class Processes(Cluster):
         self.running.add(index)
 
     async def grow(self) -> None:
-        """Found a cluster and let all nodes join it."""
+        """Bootstrap a cluster and join all nodes to it."""
         self.directory(0).mkdir(exist_ok=True)
         new_log.write(self.directory(0), self.ids[0], self.name(0))
         self.start(0)
@@ -317,7 +320,7 @@ class Processes(Cluster):
             await self.join(index)
 
     def stop(self, index: int) -> str:
-        """Let the node stop in order. Return the last line of its process: "stopped"."""
+        """Stop the node cleanly. Return its process's last line of output, "stopped"."""
         stdin = self.children[index].stdin
         assert stdin is not None
         stdin.write("stop\n")
@@ -335,14 +338,14 @@ class Processes(Cluster):
         self.children[index].send_signal(number)
 
     def freeze(self, index: int) -> None:
-        """SIGSTOP, and wait until every thread has stopped: from then on it acknowledges nothing."""
+        """Send SIGSTOP and wait until every thread has stopped, so that the node can no longer acknowledge anything."""
         freezing.freeze(self.children[index])
 
     def thaw(self, index: int) -> None:
         self.signal(index, signal.SIGCONT)
 
     def kill(self, index: int) -> None:
-        """SIGKILL, and wait until it is gone."""
+        """Send SIGKILL and wait for the process to exit."""
         self.running.discard(index)
         child = self.children.pop(index)
         child.kill()
@@ -396,7 +399,7 @@ def _run_child(described: dict[str, Any]) -> None:
         child.stop()
         print("stopped", flush=True)
         return
-    # The parent is gone. Nothing here is worth an orderly stop.
+    # The parent has exited, so there is no need for a clean shutdown.
     os._exit(0)
 
 

@@ -1,4 +1,4 @@
-"""An embedded accessor as the only member of its cluster, and a way to act between two of its transactions."""
+"""An embedded accessor in a single-member cluster, and a hook for acting between two of its transactions."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ async def insert(accessor: DbAccessor, name: str, number: int) -> None:
 
 
 class PrecededDatabase:
-    """A database before whose first transaction something else happens."""
+    """A database that runs some other action before its first transaction."""
 
     def __init__(self, database: Database, before: Callable[[], Awaitable[None]]) -> None:
         self._database = database
@@ -71,4 +71,4 @@ class OnHandles(Databases):
         return self._handle(name)
 
     async def _free_pages(self, name: str, deadline: float) -> None:
-        """That needs a connection of its own."""
+        """Do nothing, because freeing pages needs a dedicated connection."""

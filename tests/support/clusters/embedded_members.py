@@ -17,7 +17,7 @@ from system import preloaded
 
 
 class Members:
-    """Members on loopback addresses under TLS, by number. A context manager that ends what it started."""
+    """Numbered members on loopback addresses with TLS. A context manager that stops whatever it started."""
 
     def __init__(self, root, count=3, block=78):
         self.root = root
@@ -40,7 +40,7 @@ class Members:
         return {**place, "secret": str(self.root / "authority" / authority.FILE_NAME)}
 
     def start(self, *numbers, imports=(), library=None, **options):
-        """`library` is the folder with another version's packages."""
+        """Start a member. `library` is a directory that contains another version's packages."""
         environment = preloaded.environment()
         if library is not None:
             environment["PYTHONPATH"] = os.pathsep.join([str(library), environment["PYTHONPATH"]])
@@ -50,7 +50,7 @@ class Members:
             self.processes[n] = preloaded.converse("programs.connecting_member", words, environment)
 
     def status(self, n):
-        """Return the member's status document, {} if it does not answer."""
+        """Return the member's status document, or {} if it does not respond."""
         try:
             return json.loads(status_socket.ask(self.root / str(n)))
         except (OSError, ValueError):
@@ -64,12 +64,12 @@ class Members:
         return status
 
     def said(self, n):
-        """Return "ready" when the member's call has returned, or else its error."""
+        """Return "ready" if the member's `connect` call succeeded, or else its error."""
         assert select.select([self.processes[n].stdout], [], [], 90)[0], f"member {n} says nothing"
         return self.processes[n].stdout.readline().strip()
 
     def wait_until_it_says(self, n, text):
-        """Let a member whose call has failed repeat it, until the outcome contains `text`."""
+        """Make a member retry its failed call until the outcome contains `text`."""
         deadline = time.monotonic() + 90
         while text not in (said := self.said(n)):
             assert time.monotonic() < deadline, said
@@ -102,7 +102,7 @@ class Members:
         member_processes.send(self._directories[n], number)
 
     def kill(self, *numbers):
-        """Kill the programs and their members, as the failure of their machines would."""
+        """Kill the programs and their members, as a machine failure would."""
         for n in numbers:
             process = self.processes.pop(n)
             process.kill()

@@ -1,4 +1,4 @@
-"""Nodes in processes of their own, of which the first has a disk that can fail."""
+"""Nodes in separate processes, the first of which has a disk that can fail."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from system import preloaded
 
 
 class WithFaultyDisk(Processes):
-    """`disk` is that of node 0."""
+    """A cluster in which `disk` controls the faults on node 0's disk."""
 
     def __init__(self, folder: Path, count: int) -> None:
         super().__init__(folder, count)
         self.disk = faulty_disk.FaultyDisk(faulty_disk.compile_library(folder), self.directory(0))
 
     def start(self, index: int) -> None:
-        # A fork of the server that has done the imports cannot preload a library.
+        # A fork of the fork server cannot preload a shared library.
         with mock.patch.object(preloaded, "converse", self._start_anew if index == 0 else preloaded.converse):
             super().start(index)
 

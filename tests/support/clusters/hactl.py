@@ -1,4 +1,4 @@
-"""hactl as a person runs it: a process of its own, beside a controller of a loopback cluster."""
+"""Runs hactl as a user would: in its own process, against a controller of a loopback cluster."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ SECONDS = 150.0
 
 
 def start(state_dir: Path, *words: str) -> preloaded.Run:
-    """Begin `hactl WORDS` on the controller of this state directory."""
+    """Start `hactl WORDS` against the controller with this state directory."""
     return preloaded.Run("controller.cli", ["--state-dir", str(state_dir), *words], preloaded.environment())
 
 
 def run(state_dir: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    """Run it to its end."""
+    """Run hactl and wait for it to exit."""
     return start(state_dir, *words).end(SECONDS)
 
 
 def ask(state_dir: Path, *words: str) -> Any:
-    """Return the JSON that it prints. Fails unless it exits with 0."""
+    """Run hactl and return its JSON output. Fails unless it exits with status 0."""
     done = run(state_dir, *words, "--format", "json")
     assert done.returncode == 0, done
     return json.loads(done.stdout)

@@ -39,10 +39,11 @@ _KEYS_OF_MODE: dict[Mode, dict[str, Any]] = {
 
 
 class Cluster:
-    """Controllers by number: n has 127.<block>.<by process>.<10+n>. A context manager that ends what it started.
+    """Numbered controllers, with controller n at 127.<block>.<by process>.<10+n>.
 
-    `tls`: each gets a certificate of the test's own authority, and nothing goes in clear.
-    `mode`: whose rules the controllers follow, by default the charm's. A change applies from the next `configure`.
+    This is a context manager that stops whatever it started. With `tls`, each controller gets a certificate from the
+    test's own CA, and all traffic is encrypted. `mode` selects the rules that the controllers follow, by default the
+    charm's. A change takes effect at the next `configure`.
     """
 
     def __init__(self, root: Path, block: int = 77, *, tls: bool = False, mode: Mode = Mode.CHARM) -> None:
@@ -55,18 +56,18 @@ class Cluster:
         self._processes: dict[int, subprocess.Popen[bytes] | preloaded.Process] = {}
         self._hosts: dict[int, int] = {}
         self.generation = 0
-        # What every configuration says besides.
+        # Additional settings for every configuration.
         self.settings: dict[str, Any] = {}
-        # Where controllers serve their metrics, each at its own address. 0: nowhere.
+        # The port on which each controller serves metrics at its own address. 0 disables metrics.
         self.metrics_port = 0
-        # Constants of the product by module and name, for a test that would only wait for them (hurried.py).
+        # Overrides for product constants, by module and name, to avoid needless waiting (see hurried.py).
         self.constants: dict[str, float] = {}
-        # What is started, and where its modules are found.
+        # The program to start, and its module search path.
         self.program = _PROGRAM
         self.paths = [LIB]
-        # Whether controllers start as services that begin at boot. Their start permits are gone after a `reboot`.
+        # Whether controllers run as services that start at boot. A `reboot` discards their start permits.
         self.start_at_boot = False
-        # The command that the program is run by, as `nice -n 5`.
+        # A command prefix for the program, such as `nice -n 5`.
         self.before: list[str] = []
 
     def __enter__(self) -> Cluster:
@@ -80,23 +81,23 @@ class Cluster:
                 process.wait()
 
     def address(self, n: int) -> str:
-        # Two runs of the suite on one machine must not meet.
+        # Concurrent runs of the suite on one machine must not collide.
         return f"127.{self._block}.{os.getpid() % 250}.{self._hosts.get(n, 10 + n)}"
 
     def move(self, *numbers: int) -> None:
-        """Give these controllers other addresses, from the next configuration on."""
+        """Give these controllers new addresses, starting with the next configuration."""
         for n in numbers:
             self._hosts[n] = max(99, *self._hosts.values(), 99) + 1
 
     def swap(self, one: int, other: int) -> None:
-        """Give each of two controllers the other's address, from the next configuration on."""
+        """Swap the addresses of two controllers, starting with the next configuration."""
         self._hosts[one], self._hosts[other] = self._hosts.get(other, 10 + other), self._hosts.get(one, 10 + one)
 
     def state_dir(self, n: int) -> Path:
         return self.root / str(n)
 
     def configure(self, named: Iterable[int], told: Iterable[int] | None = None, **changes: Any) -> None:
-        """Publish the next generation, which names `named`, to the controllers `told` (default: those named)."""
+        """Publish the next generation, which lists `named`, to the controllers in `told` (by default, `named`)."""
         named = list(named)
         self.generation += 1
         for n in named if told is None else told:
@@ -120,12 +121,12 @@ class Cluster:
             self.write_conf(n, yaml.safe_dump(document))
 
     def certify(self, n: int) -> None:
-        """Give a controller a new key and a certificate of the authority as it is now."""
+        """Give a controller a new key and a certificate from the current CA."""
         assert self.authority is not None
         self.authority.write(self.state_dir(n) / cert_files.DIRECTORY, str(n))
 
     def connector(self, *numbers: int) -> OutsideConnector:
-        """What a program beside these controllers connects with; under TLS it shows the certificate of the first."""
+        """Return a connector for an external program. With TLS, it presents the first controller's certificate."""
         shown = self.state_dir(numbers[0]) / cert_files.DIRECTORY
         keyring = None if self.authority is None else Keyring(shown)
         return OutsideConnector(lambda: {str(n): self.address(n) for n in numbers}, keyring=keyring)
@@ -138,7 +139,7 @@ class Cluster:
         unix_http.reload(self.state_dir(n))
 
     def start(self, *numbers: int, crash: tuple[str, int] | None = None) -> None:
-        """Start controllers. `crash`: SIGKILL itself at that durable step after that file (crashing_controllerd)."""
+        """Start controllers. `crash` is a file and a durable step at which to SIGKILL (see crashing_controllerd)."""
         constants = json.dumps(self.constants)
         program = ["-m", _CRASHING, crash[0], str(crash[1]), constants] if crash is not None else self.program
         for n in numbers:
@@ -159,7 +160,7 @@ class Cluster:
                     )
 
     def _module(self, crash: tuple[str, int] | None) -> tuple[str, list[str]]:
-        """Return what is started, and its first arguments."""
+        """Return the module to run and its first arguments."""
         if crash is not None:
             return _CRASHING, [crash[0], str(crash[1]), json.dumps(self.constants)]
         if self.program != _PROGRAM:
@@ -170,11 +171,11 @@ class Cluster:
         return "controller.daemon", []
 
     def enter(self, n: int) -> list[str]:
-        """What a controller's command begins with; more where controllers have hosts of their own."""
+        """Return the prefix of a controller's command. Clusters with separate hosts extend it."""
         return self.before
 
     def kill(self, *numbers: int) -> None:
-        """SIGKILL, all of them before any is waited for."""
+        """Send SIGKILL to all of these controllers, and only then wait for them."""
         for n in numbers:
             self._processes[n].kill()
         for n in numbers:
@@ -191,7 +192,7 @@ class Cluster:
         return self.root / f"{n}.run" / "start-permit"
 
     def snapshot(self, n: int) -> None:
-        """Keep what is on the controller's disk at one moment, for `set_back`."""
+        """Save a point-in-time copy of the controller's disk for `set_back`."""
         kept = self.root / f"{n}.snapshot"
         shutil.rmtree(kept, ignore_errors=True)
         running = self.alive(n)
@@ -202,9 +203,9 @@ class Cluster:
             self.signal(n, signal.SIGCONT)
 
     def set_back(self, n: int) -> None:
-        """Set the disk of a controller that does not run back to its snapshot, as a restored machine is.
+        """Roll a stopped controller's disk back to its snapshot, as restoring a machine would.
 
-        The folders are the same as before, so this is no copy.
+        The directories themselves are preserved, so the result does not count as a copy.
         """
         kept, there = self.root / f"{n}.snapshot", self.state_dir(n)
         for path in (p for p in there.rglob("*") if not p.is_dir()):
@@ -215,11 +216,11 @@ class Cluster:
         self._processes[n].send_signal(number)
 
     def freeze(self, n: int) -> None:
-        """SIGSTOP, and wait until every thread has stopped."""
+        """Send SIGSTOP and wait until every thread has stopped."""
         freezing.freeze(self._processes[n])
 
     def terminate(self, n: int) -> int:
-        """SIGTERM; return the exit status."""
+        """Send SIGTERM and return the exit status."""
         self._processes[n].terminate()
         return self._processes[n].wait(timeout=40)
 
@@ -230,7 +231,7 @@ class Cluster:
         return self._processes[n].poll() is None
 
     def status(self, n: int) -> dict[str, Any]:
-        """The status document; {} when there is no daemon."""
+        """Return the status document, or {} if the daemon is not running."""
         try:
             _, body = unix_http.request(self.state_dir(n) / unix_http.CONTROL, "GET", "/status")
         except (unix_http.NoSocket, unix_http.SocketTimeout):
@@ -239,7 +240,7 @@ class Cluster:
         return document
 
     def metrics(self, n: int) -> str:
-        """What Prometheus gets from a controller; "" while its port is closed."""
+        """Return a controller's Prometheus metrics, or "" if its port is closed."""
         try:
             with urllib.request.urlopen(f"http://{self.address(n)}:{self.metrics_port}/metrics", timeout=10) as answer:
                 return str(answer.read().decode())
@@ -254,7 +255,10 @@ class Cluster:
         return {int(m["controller-id"]): m["role"] for m in section["members"]}
 
     def role_counts(self, n: int) -> tuple[int, int, int]:
-        """How many voters, stand-bys and spares a controller knows. None while it has no leader: that may be old."""
+        """Return the numbers of voters, stand-bys and spares that a controller reports.
+
+        All are zero while it has no leader, because its list may be stale.
+        """
         found = list(self.roles(n).values()) if self.leader(n) is not None else []
         return found.count("voter"), found.count("stand-by"), found.count("spare")
 
@@ -281,12 +285,12 @@ class Cluster:
         self.wait(lambda: self.request(0, "POST", "/databases/add-application", 30, added)[0] == 200, database)
 
     def wait(self, fact: Callable[[], object], what: str, timeout_seconds: float = 60) -> float:
-        """Poll until the fact is true; return the seconds it took. Fails with everybody's status."""
+        """Poll until the condition is true, and return the elapsed seconds. A failure shows every status."""
         started = time.monotonic()
         while time.monotonic() - started < timeout_seconds:
             if fact():
                 return time.monotonic() - started
-            # What takes long is looked at less often, because each look costs the controllers time too.
+            # Back off during long waits, because each poll also costs the controllers time.
             time.sleep(min(0.25, 0.05 + 0.05 * (time.monotonic() - started)))
         told = "\n".join(f"{n}: {self._condition(n)}\n{self._log_tail(n)}" for n in self._processes)
         raise AssertionError(f"not within {timeout_seconds} s: {what}\n{told}")
@@ -295,8 +299,10 @@ class Cluster:
         return all(self.state(n) == "serving" for n in numbers)
 
     def settled(self, count: int, among: Iterable[int] | None = None, steady_seconds: float = 1.5) -> None:
-        """Wait until all of so many (the first ones, or these) have been serving, with as many voters as there may be,
-        for a while."""
+        """Wait until the controllers have been serving with a full set of voters for `steady_seconds`.
+
+        This checks the controllers in `among`, by default the first `count`.
+        """
         numbers, since = list(range(count) if among is None else among), 0.0
 
         def in_order(status: dict[str, Any]) -> bool:
@@ -338,7 +344,10 @@ class Cluster:
 
 
 def _dies_with_us() -> list[str]:
-    """What makes a child end with these tests, however they end. The kernel counts the thread that makes the child."""
+    """Return a command prefix that makes a child die with the test process, however that exits.
+
+    The prefix is empty outside the main thread, because the kernel tracks the thread that forks the child.
+    """
     if threading.current_thread() is not threading.main_thread():
         return []
     return ["setpriv", "--pdeathsig", "KILL", "--"]

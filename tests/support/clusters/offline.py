@@ -1,4 +1,4 @@
-"""Running hactl on the state directories of a loopback cluster, and looking at what is in its databases."""
+"""Runs hactl on a loopback cluster's state directories, and inspects the cluster's databases."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from system import preloaded
 
 
 def hactl(*words: str | Path, crash: int | None = None, timeout_seconds: float = 60) -> subprocess.CompletedProcess:
-    """Run hactl. `crash`: SIGKILL itself at that durable step (crashing_hactl.py)."""
+    """Run hactl. `crash` is the durable step at which it kills itself with SIGKILL (see crashing_hactl.py)."""
     module, first = ("controller.cli", []) if crash is None else ("programs.crashing_hactl", [str(crash)])
     environment = preloaded.environment(COLUMNS="200")
     return preloaded.Run(module, [*first, *map(str, words)], environment).end(timeout_seconds)
 
 
 def json_output(done: subprocess.CompletedProcess) -> dict[str, Any]:
-    """The JSON that hactl printed."""
+    """Return the JSON that hactl printed."""
     assert done.stdout, done.stderr
     document: dict[str, Any] = json.loads(done.stdout)
     return document
@@ -64,7 +64,7 @@ def rows(cluster: Cluster, numbers: Iterable[int]) -> list[int]:
 
 
 async def lead(cluster: Cluster, n: int) -> None:
-    """Let controller n lead, so that it answers from its own data."""
+    """Make controller n the leader, so that it responds from its own data."""
     connector = cluster.connector(0, 1, 2)
     async with asyncio.timeout(20):
         while True:

@@ -1,4 +1,4 @@
-"""A user on another machine that can reach the units of a localjuju run: hactl with its own data folder."""
+"""A remote user who can reach the units of a localjuju run, and runs hactl with a private data directory."""
 
 from __future__ import annotations
 
@@ -15,26 +15,26 @@ _SECONDS = 60
 
 
 class Outsider:
-    """She is in the run's own namespace: no unit, no controller beside her, and no root's files of theirs."""
+    """A user in the run's own namespace, with no local unit or controller and no access to their root-only files."""
 
     def __init__(self, client: Client, data: Path) -> None:
         self._client = client
         self._environment = preloaded.environment(HA_CONTROLLER_DATA=str(data))
 
     def hactl(self, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        """Run `hactl WORDS` to its end."""
+        """Run `hactl WORDS` and wait for it to exit."""
         run = self._client.home.read_run()
         assert run is not None, "the run of localjuju has ended"
         return preloaded.Run("programs.visiting_hactl", [str(run.init), *words], self._environment, stdin).end(_SECONDS)
 
     def ask(self, *words: str) -> Any:
-        """Return the JSON that hactl prints. Fails unless it exits with 0."""
+        """Run hactl and return its JSON output. Fails unless it exits with status 0."""
         done = self.hactl(*words, "--format", "json")
         assert done.returncode == 0, done
         return json.loads(done.stdout)
 
     def call(self, facade: str, version: int, method: str, params: dict[str, Any]) -> str:
-        """Call a method of the API as the user who is logged in. Return "", or how it was refused."""
+        """Call an API method as the logged-in user. Return "" on success, or the error."""
         code = (
             "import asyncio, json, sys\n"
             "from controller.api.client.client import Client\n"

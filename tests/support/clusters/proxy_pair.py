@@ -1,4 +1,4 @@
-"""The network side of a controller, a real proxy and dialer, and the test operations on a pair of them."""
+"""The network side of a controller (a real proxy and dialer), and test operations on a pair of them."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ MEGABYTES = 8 << 20
 
 
 class ProxyOfNoNode(Proxy):
-    """The real one, but for asking a node that is not there for its leader and members."""
+    """The real proxy, except that it does not query a node for the leader and the members."""
 
     async def _current_facts(self) -> Answer:
         return self.facts
 
 
 class Controller:
-    """One controller as far as connections go: a real proxy and dialer, and an abstract socket in its node's place."""
+    """A controller reduced to its networking: a real proxy and dialer, with an abstract socket in place of the node."""
 
     def __init__(self, controller_id: str, keyring: Keyring | None) -> None:
         self.controller_id = controller_id
@@ -76,7 +76,7 @@ class Controller:
         self.dialer.book = AddressBook(port, {other.controller_id: ip})
 
     def outsider(self, keyring: Keyring | None) -> Dialer:
-        """A dialer of a program beside this controller, which knows its address."""
+        """Return a dialer for a program on this controller's host that knows its address."""
         assert self.proxy.listening is not None
         ip, port = self.proxy.listening
         made = Dialer(Caller("u", EPOCH), AddressBook(port, {self.controller_id: ip}), timings.PATIENT)
@@ -84,7 +84,7 @@ class Controller:
         return made
 
     def run(self, term: int, dqlite_id: int = 0) -> Terms:
-        """Return the terms of a run of the node that starts in this term."""
+        """Return the `Terms` of a node that has just started in this term."""
         terms = Terms(dqlite_id or self.dqlite_id)
         terms.begin(term)
         return terms
@@ -105,7 +105,7 @@ def raw(controller: Controller) -> socket.socket:
 
 
 def wait_for_log(caplog: pytest.LogCaptureFixture, words: str) -> None:
-    """Wait until the log says this: the other side of a connection writes it in its own time."""
+    """Wait for a log message, which the other side of a connection writes asynchronously."""
     deadline = time.monotonic() + 5
     while words not in caplog.text:
         assert time.monotonic() < deadline, caplog.text
@@ -113,7 +113,7 @@ def wait_for_log(caplog: pytest.LogCaptureFixture, words: str) -> None:
 
 
 def connect(zero: Controller, one: Controller) -> tuple[socket.socket, socket.socket]:
-    """Return both ends of a raft connection: what the library gets, and what the other node accepts."""
+    """Return both ends of a Raft connection: the one that libdqlite gets, and the one that the other node accepts."""
     near = socket.socket(fileno=zero.raft_dialer.connect(one.name))
     far, _ = one.node.accept()
     for stream in (near, far):
@@ -122,7 +122,7 @@ def connect(zero: Controller, one: Controller) -> tuple[socket.socket, socket.so
 
 
 def connect_for_payload(zero: Controller, one: Controller) -> tuple[socket.socket, socket.socket]:
-    """Do what `connect` does, and begin a request of a gigabyte. Any bytes may follow, because they are its body."""
+    """Like `connect`, but also start a gigabyte-sized request, so that any bytes may follow as its body."""
     near, far = connect(zero, one)
     beginning = wire.HELLO + wire.HEADER.pack(1 << 27, 0, 0, 0)
     near.sendall(beginning)

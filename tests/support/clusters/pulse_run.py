@@ -1,4 +1,4 @@
-"""A run of localjuju with the pulse charm, for one test; it ends with a check that nothing at all is left of it."""
+"""A localjuju run with the pulse charm for one test. Teardown checks that the run left nothing behind."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class PulseRun:
         return self.client.home.machines / str(number)
 
     def process(self, number: int | None = None) -> Path:
-        """Return the folder in /proc of the first process of a unit's host, or of the run."""
+        """Return the /proc directory of the init process of a unit's host, or of the run."""
         run = self.client.home.read_run()
         assert run is not None, "the run of localjuju has ended"
         if number is None:
@@ -46,7 +46,7 @@ class PulseRun:
         return Path(f"/proc/{run.init}/root/proc/{self.client.call('enter', unit=f'{APP}/{number}')['pid']}")
 
     def hooks(self, number: int) -> list[dict[str, Any]]:
-        """What the charm of this unit wrote down, hook by hook."""
+        """Return what this unit's charm recorded in each hook."""
         path = self.disk(number) / "var/lib/pulse/hooks"
         return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
 
@@ -64,7 +64,7 @@ class PulseRun:
         return {"app": relation["application-data"], "unit": relation["local-unit"]["data"]}
 
     def hold(self, number: int, hook: str) -> None:
-        """The next hook of this name stops after its writes, before it ends."""
+        """Make the next hook of this name pause after its writes, just before it exits."""
         folder = self.disk(number) / "var/lib/pulse"
         folder.mkdir(parents=True, exist_ok=True)
         (folder / "hold").write_text(hook)
@@ -72,7 +72,7 @@ class PulseRun:
     def wait_held(self, number: int) -> int:
         """Wait until a hook is held. Returns its pid inside the unit."""
         held = self.disk(number) / "var/lib/pulse/held"
-        # It is there a moment before the number is in it.
+        # The file exists briefly before the pid is written to it.
         until(lambda: held.exists() and bool(held.read_text()), 20, f"a held hook on unit {number}")
         pid = int(held.read_text())
         held.unlink()
@@ -95,7 +95,7 @@ class PulseRun:
 
 
 def until(fact: Callable[[], Any], timeout_seconds: float, what: str) -> None:
-    """Wait for a fact, or fail with its name."""
+    """Wait for a condition, or fail with its description."""
     deadline = time.monotonic() + timeout_seconds
     while not fact():
         assert time.monotonic() < deadline, f"not within {timeout_seconds} s: {what}"
@@ -104,7 +104,7 @@ def until(fact: Callable[[], Any], timeout_seconds: float, what: str) -> None:
 
 @contextlib.contextmanager
 def pulse_run(folder: Path, **options: Any) -> Iterator[PulseRun]:
-    """A run in a home of its own. Afterwards its namespaces, processes, mounts and files must all be gone."""
+    """Yield a run in its own home. Afterwards, its namespaces, processes, mounts and files must all be gone."""
     client = Client(folder / "home")
     client.bootstrap(**{"update_status_interval": 3600.0, "lease_seconds": 1.0, "preload": ["ops"], **options})
     try:
@@ -116,11 +116,11 @@ def pulse_run(folder: Path, **options: Any) -> Iterator[PulseRun]:
 
 
 class Spaces:
-    """All namespaces of a run, by which its processes are known. Valid for as long as this object lives.
+    """A run's namespaces, which identify its processes. Valid for the lifetime of this object.
 
-    It holds each one open: the kernel gives the number of a freed namespace to the next one made, which may be that of
-    another test's run. Mount namespaces are left out, since holding one would hold its mounts; no process of a run has
-    only that one to itself.
+    Each namespace is held open, because the kernel reuses the number of a freed namespace, possibly for another test's
+    run. Mount namespaces are excluded, since holding one would keep its mounts alive. Every process in a run has at
+    least one other namespace that identifies it.
     """
 
     _KINDS = ("net", "pid", "uts", "ipc")
@@ -132,7 +132,7 @@ class Spaces:
         weakref.finalize(self, _close, self._pins)
 
     def add(self, process: Path) -> None:
-        """Take in the namespaces of a process, unless they are ours as well or it has ended."""
+        """Add a process's namespaces, unless they are shared with this process or the process has exited."""
         for kind in self._KINDS:
             with contextlib.suppress(OSError):
                 pin = os.open(process / "ns" / kind, os.O_RDONLY | os.O_CLOEXEC)
@@ -147,7 +147,7 @@ class Spaces:
         return len(self._names)
 
     def holders(self) -> list[int]:
-        """Processes of this machine that live in one of them."""
+        """Return the processes on this machine that are in any of these namespaces."""
         return [int(p.name) for p in Path("/proc").iterdir() if p.name.isdigit() and self._lives_here(p)]
 
     def _lives_here(self, process: Path) -> bool:
@@ -169,10 +169,10 @@ def _close(pins: list[int]) -> None:
 
 
 def namespaces_of(client: Client) -> Spaces:
-    """All namespaces that belong to a run: its own, and its units'."""
+    """Return all namespaces of a run, including those of its units."""
     found = Spaces()
     run = client.home.read_run()
-    # Units' processes are the descendants of the run's first process.
+    # The units' processes are descendants of the run's init process.
     todo = [run.init] if run is not None else []
     while todo:
         pid = todo.pop()
@@ -183,7 +183,7 @@ def namespaces_of(client: Client) -> Spaces:
 
 
 def assert_nothing_left(client: Client, spaces: Spaces) -> None:
-    # What was killed needs a moment to go.
+    # Killed processes take a moment to exit.
     until(lambda: not spaces.holders(), 10, "all processes of the run to end")
     assert str(client.home.path) not in Path("/proc/self/mountinfo").read_text()
     assert not client.home.path.exists(), sorted(client.home.path.rglob("*"))[:10]

@@ -25,7 +25,7 @@ class Pair:
         return db
 
     def until_local(self, call):
-        """Repeat the call until the replica answers it, and return that result."""
+        """Repeat the call until the replica serves it, and return that result."""
         deadline = time.monotonic() + 60
         while True:
             self._answers.clear()

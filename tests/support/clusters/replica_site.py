@@ -29,7 +29,7 @@ COUNT_TO = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT
 
 
 class Site:
-    """A database, with a connection `db` on a follower's machine, and `remote` on none."""
+    """A database with two connections: `db` on a follower's machine, and `remote` without a local member."""
 
     def __init__(self, members):
         self.leader = members.leader()

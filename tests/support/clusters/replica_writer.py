@@ -1,4 +1,4 @@
-"""A connection whose transactions run on the replica, beside one whose transactions run on the leader."""
+"""Two connections: one whose transactions run on the replica, and one whose transactions run on the leader."""
 
 import secrets
 import time
@@ -7,7 +7,10 @@ import dbaccessor
 
 
 def connect(directory, database="main", **options):
-    """Return a connection once a transaction has run on the replica. Its function makes it wait for a slow replica."""
+    """Return a connection once a transaction has run on the replica.
+
+    The connection defines a SQL function, which makes it wait for a slow replica.
+    """
     db = dbaccessor.connect(directory, database=database, **{"autocommit": True, "wait_seconds": 30, **options})
     db.create_function("twice", 1, lambda value: 2 * value)
     db._session._overlays.is_needed = True

@@ -1,6 +1,6 @@
-"""Controllers that this machine's containers can dial: each has a network namespace, with this machine as its router.
+"""Controllers that this machine's containers can reach. Each has a network namespace routed through this machine.
 
-The machine must forward IPv4, which LXD switches on for its bridges.
+The machine must have IPv4 forwarding enabled, which LXD does for its bridges.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class RoutedCluster(Cluster):
         self._namespaces: list[str] = []
 
     def connect(self, count: int) -> None:
-        """Create the networks of so many controllers."""
+        """Create the networks for this many controllers."""
         for n in range(count):
             name = f"hac{os.getpid()}-{n}"
             _ip(f"netns add {name}")
@@ -49,7 +49,7 @@ class RoutedCluster(Cluster):
         return f"10.213.{n}.2"
 
     def enter(self, n: int) -> list[str]:
-        # The priority is that of the charm's service. Without it, booting containers cause elections.
+        # Use the same priority as the charm's service. Otherwise, booting containers triggers elections.
         return ["nice", "-n", "-10", "nsenter", f"--net=/run/netns/{self._namespaces[n]}"]
 
 

@@ -19,13 +19,13 @@ def database(cluster: Cluster, *numbers: int) -> Database:
 async def retry_transaction(
     where: Database, fn: Callable[[Transaction], Awaitable[object]], seconds: float = 20
 ) -> None:
-    """Run what may be done twice until it is done, for tests that a change of leader in between is not about."""
+    """Retry an idempotent transaction until it succeeds, for tests that are not about leader changes."""
     deadline = asyncio.get_running_loop().time() + seconds
     await retry.run_idempotent(lambda: where.run(fn, deadline_seconds=max(0.1, retry.left(deadline))), deadline)
 
 
 def write(cluster: Cluster, *numbers: int, value: int) -> None:
-    """Write one row through whoever leads, creating the table first."""
+    """Write one row through the current leader, creating the table first."""
 
     async def inside() -> None:
         async def insert(tx):

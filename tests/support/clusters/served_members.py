@@ -1,4 +1,4 @@
-"""Starts `dbaccessor serve` for all tests: `serve` starts one member, and `Served` three under TLS."""
+"""Starts `dbaccessor serve` for tests: `serve` starts one member, and `Served` starts three with TLS."""
 
 import collections
 import contextlib
@@ -20,11 +20,11 @@ LIBRARY = str(Path(__file__).parents[3] / "lib")
 
 
 def serve(*words, variables=(), log=None, through=(), program=(), is_preloaded=False):
-    """Start `dbaccessor serve WORDS`, and return its process, which the caller must end.
+    """Start `dbaccessor serve WORDS` and return its process, which the caller must stop.
 
-    `variables` are added to its environment, and its output is appended to the file `log`. `through` is a command that
-    runs it, such as nsenter. `program` replaces Python's arguments `-m dbaccessor`, for a member with changed code.
-    A preloaded process starts faster, but can use neither of these two, nor LD_PRELOAD.
+    `variables` are added to its environment, and its output is appended to the `log` file. `through` is a command
+    prefix, such as nsenter. `program` replaces Python's `-m dbaccessor` arguments, for a member with modified code. A
+    preloaded process starts faster, but supports neither of these two options, nor LD_PRELOAD.
     """
     words = ["serve", *map(str, words)]
     with contextlib.ExitStack() as files:
@@ -40,7 +40,7 @@ def serve(*words, variables=(), log=None, through=(), program=(), is_preloaded=F
 
 
 def status(directory):
-    """Return a member's status document, which is empty if the member does not answer."""
+    """Return a member's status document, or {} if the member does not respond."""
     try:
         return json.loads(status_socket.ask(directory))
     except (OSError, ValueError):
@@ -69,9 +69,9 @@ def ready_member(directory, address, **options):
 
 
 class Served:
-    """A context manager that starts the members, waits until they are healthy, and ends them.
+    """A context manager that starts the members, waits until they are healthy, and stops them on exit.
 
-    `variables` are added to the members' environment. `commit_paths` needs `has_metrics`. If `log` is given, the
+    `variables` are added to the members' environment. `commit_paths` requires `has_metrics`. If `log` is given, the
     members append their warnings to that file.
     """
 
@@ -129,7 +129,7 @@ class Served:
         process.wait(30)
 
     def leader(self):
-        """Wait until all members are ready, and each says that the cluster is healthy. Return the leader's number."""
+        """Wait until all members are ready and report a healthy cluster. Return the leader's number."""
         deadline = time.monotonic() + 120
         while None in (leaders := {self._leader_of(n) for n in range(3)}) or len(leaders) > 1:
             assert time.monotonic() < deadline, leaders

@@ -1,4 +1,4 @@
-"""A connection to a node that sends requests as they are given, without the checks of our client."""
+"""A connection to a node that sends requests verbatim, bypassing our client's checks."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Checks that a fake and the real thing must both pass."""
+"""Contract checks that both a fake and the real implementation must pass."""

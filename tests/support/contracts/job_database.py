@@ -1,4 +1,4 @@
-"""Jobs that check their own database. They must pass on a controller and under the harness alike."""
+"""Jobs that check their own database. They must pass both on a controller and in the test harness."""
 
 import asyncio
 import datetime

@@ -20,7 +20,7 @@ def row(key: Key = KEY, holder: str = "0", count: int = 1, renewals: int = 1, ep
 
 
 async def keep(store: LeaseStore) -> None:
-    """Everything below, on an empty table."""
+    """Run all the checks below, starting with an empty table."""
     await a_lease_is_claimed_once(store)
     await a_renewal_needs_the_state_that_was_seen(store)
     await a_freed_row_stays_and_keeps_its_token(store)
@@ -42,12 +42,12 @@ async def a_lease_is_claimed_once(store: LeaseStore) -> None:
 async def a_renewal_needs_the_state_that_was_seen(store: LeaseStore) -> None:
     key = Key("singular-controller", "seen", "seen")
     first, second = row(key), row(key, renewals=2)
-    # What was never there cannot be renewed, and is told as not there.
+    # A row that never existed cannot be renewed, and is reported as missing.
     assert await store.move(first, second, deadline_seconds=SECONDS) is None
     await store.move(None, first, deadline_seconds=SECONDS)
     assert await store.move(first, second, deadline_seconds=SECONDS) == second
     assert await store.move(first, row(key, "1", 2, 2), deadline_seconds=SECONDS) == second
-    # The counter alone does not make it the same: the token counts as well, its epoch too.
+    # A matching counter is not enough: the token, including its epoch, must match too.
     for other in (row(key, count=2, renewals=2), row(key, epoch=1, renewals=2)):
         assert await store.move(other, row(key, "1", 9, 9, 9), deadline_seconds=SECONDS) == second
     third = row(key, "1", 2, 3)
@@ -91,7 +91,7 @@ async def a_claim_fails_when_the_holder_has_sent_a_heartbeat(store: LeaseStore) 
     await store.beat(0, Heartbeat(heart, 1, 0), deadline_seconds=SECONDS)
     told = await store.move(held, row(key, "1", 2, 2), deadline_seconds=SECONDS)
     assert told == held and told.beats == 1
-    # Its own changes do not wait for a moment without a heartbeat.
+    # The holder's own changes succeed regardless of concurrent heartbeats.
     again = row(key, "7", 2, 2)
     assert await store.move(held, again, deadline_seconds=SECONDS) == again
     assert await store.move(again, row(key, "", 2, 3), deadline_seconds=SECONDS) == row(key, "", 2, 3)
@@ -127,7 +127,7 @@ async def changes_come_once_and_in_order(store: LeaseStore) -> None:
     everything = await store.changes(0, deadline_seconds=SECONDS)
     assert everything.complete
     assert {row(one, renewals=2), row(other)} <= set(everything.rows)
-    # A mark that the table does not have any more: it was emptied, and all of it is new.
+    # A mark beyond the table's newest means that the table was emptied, so every row is reported as new.
     assert await store.changes(everything.mark + 1000, deadline_seconds=SECONDS) == everything
 
 

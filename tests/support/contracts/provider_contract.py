@@ -18,7 +18,7 @@ from controller.domain.providers.local import LocalProvider
 SPEC = Spec("machine-1")
 _RETRY_SECONDS = 120
 _PAUSE_SECONDS = 0.1
-# Gives a provider whose instances have this tag.
+# Creates a provider whose instances have the given tag.
 Maker = Callable[[str], Provider]
 
 
@@ -156,7 +156,7 @@ CHECKS = (
     invalid_request_is_refused,
     provider_name_is_the_same_for_all_models,
 )
-# The provider `local` promises more than the contract: it remembers stops, and sets the host name.
+# The `local` provider guarantees more than the contract: it remembers stops, and sets the hostname.
 LOCAL_CHECKS = (
     *CHECKS,
     stopped_instance_cannot_be_started_again,
@@ -175,7 +175,7 @@ def fresh() -> str:
 
 
 async def outcome(work: Awaitable[object]) -> object:
-    """Return what came of it, an error included."""
+    """Return the result, or the error that was raised."""
     (found,) = await asyncio.gather(work, return_exceptions=True)
     return found
 
@@ -185,7 +185,7 @@ async def refusal(work: Awaitable[object]) -> type:
 
 
 class RetryingProvider:
-    """Asks again where it is told to, as everybody who starts machines has to: a host may fail to boot."""
+    """Retries on retryable errors, as any caller that starts machines must, because a host can fail to boot."""
 
     def __init__(self, provider: Provider) -> None:
         self.name = provider.name

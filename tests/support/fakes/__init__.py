@@ -1,1 +1,1 @@
-"""Stand-ins for nodes, databases, clouds, clocks and machines."""
+"""Fakes for nodes, databases, clouds, clocks and machines."""

@@ -1,4 +1,4 @@
-"""The requests of a fake controllerd about the databases of applications."""
+"""Handles a fake controllerd's requests for application databases."""
 
 import json
 

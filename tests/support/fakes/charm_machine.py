@@ -1,7 +1,7 @@
-"""A machine for the charm under ops.testing: its paths in a temporary folder, a fake systemd, a fake controllerd.
+"""A machine for running the charm under ops.testing, with temporary paths, a fake systemd and a fake controllerd.
 
-The fakes stand at the process boundary only: systemd's commands, Juju's goal-state, and controllerd behind its real
-sockets. Everything of the charm itself runs as it is.
+Only the process boundaries are faked: systemd's commands, Juju's goal-state, and controllerd behind its real sockets.
+All of the charm's own code runs unmodified.
 """
 
 import contextlib
@@ -44,7 +44,7 @@ _USER_VERBS = ("add", "add-application", "disable", "enable", "remove")
 
 
 class FakeSystemd:
-    """What systemctl does, as far as the charm asks for it."""
+    """The subset of systemctl that the charm uses."""
 
     SystemdError = systemd.SystemdError
 
@@ -82,7 +82,7 @@ class FakeSystemd:
 
 
 class FakeControllerd:
-    """What controllerd answers on its two sockets. `with` it, and it listens."""
+    """Serves controllerd's two sockets while it is used as a context manager."""
 
     def __init__(self, state_dir: Path) -> None:
         self._state_dir = state_dir
@@ -96,7 +96,7 @@ class FakeControllerd:
         self.users = [
             {"name": "admin", "access": "superuser", "state": "registered", "created": "2026-01-01T00:00:00Z"}
         ]
-        self.users_trouble: tuple[int, dict[str, object]] | None = None  # The answer to the question for them.
+        self.users_trouble: tuple[int, dict[str, object]] | None = None  # The error response for listing users.
         self.databases = FakeDatabases()
         self.changed_users: list[tuple[str, dict[str, str]]] = []
         self.client_details: tuple[int, dict[str, object]] = (
@@ -108,12 +108,12 @@ class FakeControllerd:
         self.drain_state: dict[str, object] = {}
         self.rollout: dict[str, object] = {}
         self.requests: list[str] = []
-        self.shown: list[dict[str, object]] = []  # What the hooks show of it in juju status.
-        self.serves_after = 0  # So many questions for the status; 0: it becomes nothing by itself.
+        self.shown: list[dict[str, object]] = []  # What the hooks display in `juju status`.
+        self.serves_after = 0  # Start serving after this many status requests, or never if 0.
         self._servers = contextlib.ExitStack()
 
     def serve(self, *, leader: str | None = "0", members: int = 1, here: int = 0) -> None:
-        """Become one of so many members of a healthy cluster, the first unless said otherwise."""
+        """Start serving as a member of a healthy cluster of this size, by default as the first member."""
         self.status = {
             "state": "serving",
             "version": "0.4.0",
@@ -210,12 +210,12 @@ class FakeControllerd:
 
 
 def with_headline(status: dict[str, object]) -> dict[str, object]:
-    """The same document with the lines that controllerd adds to it."""
+    """Return the document with the headline that controllerd adds to it."""
     return {**status, "headline": msgspec.to_builtins(headline.of(typed(status)))}
 
 
 class Machine:
-    """One unit of the charm on its machine, and all that stands around it."""
+    """One unit of the charm, with its machine and the surrounding fakes."""
 
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.root = root
@@ -272,7 +272,7 @@ class Machine:
         self._given = self.content()
 
     def settle(self, event: object, state: testing.State) -> testing.State:
-        """Run the hook until it changes nothing any more in the relation."""
+        """Run the hook repeatedly until it no longer changes the relation."""
         for _ in range(5):
             before, state = state, self.run(event, state)
             if relation_of(before) == relation_of(state):
@@ -291,11 +291,11 @@ class Machine:
         )
 
     def units(self, *alive: int, dying: tuple[int, ...] = ()) -> None:
-        """Make Juju's goal these units."""
+        """Set the units in Juju's goal state."""
         self.goal = Goal(frozenset(f"{APP}/{n}" for n in alive), frozenset(f"{APP}/{n}" for n in dying))
 
     def content(self) -> dict[str, str]:
-        """Every file that the charm wrote, and its text (sockets left out)."""
+        """Return the text of every file that the charm wrote, excluding sockets."""
         files = (p for p in sorted(self.root.rglob("*")) if p.is_file() and self.charm_dir not in p.parents)
         texts = {str(p.relative_to(self.root)): p.read_text() for p in files}
         return {name: text for name, text in texts.items() if self._given.get(name) != text}
@@ -308,7 +308,7 @@ class Machine:
 
 
 def network(*addresses: str) -> testing.Network:
-    """The db-cluster binding with these addresses, each "IP/prefix" on an interface of its own."""
+    """Return the db-cluster binding with these "IP/prefix" addresses, each on its own interface."""
     return testing.Network(
         "db-cluster",
         bind_addresses=[
@@ -342,7 +342,7 @@ def relation_of(state: testing.State) -> testing.PeerRelation:
 
 
 def with_relation(state: testing.State, **changes: object) -> testing.State:
-    """The same state with other peer data."""
+    """Return the same state with different peer data."""
     relation = dataclasses.replace(relation_of(state), **changes)  # type: ignore[arg-type]
     return dataclasses.replace(state, relations={relation})
 
@@ -351,7 +351,7 @@ def _subnet(address: str) -> str:
     return str(ipaddress.ip_network(address, strict=False))
 
 
-# What the tests of single hooks start from.
+# The initial state for tests of single hooks.
 
 KEY = signing.new_key()
 REQUEST = signing.request(KEY)
@@ -375,12 +375,12 @@ FOUNDED = AppBag(
     pki=PUBLISHED,
 )
 OWN = UnitBag("0", "10.0.0.4")
-# What is in the application's secret when FOUNDED is what was published.
+# The application's secret that corresponds to FOUNDED.
 SECRET = testing.Secret(AUTHORITY.dump(), label=certificate_secret.LABEL, owner="app")
 
 
 def relation(app: AppBag | None = None, own: UnitBag | None = None, **peers: UnitBag) -> testing.PeerRelation:
-    """The peer relation: the app bag, this unit's bag, and `unit1=…` for controller/1."""
+    """Return the peer relation with the application's and this unit's databags. `unit1=…` sets controller/1's."""
     return testing.PeerRelation(
         "db-cluster",
         local_app_data=_filled(app.dump()) if app else {},

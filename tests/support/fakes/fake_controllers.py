@@ -1,6 +1,6 @@
 """Scripted controllers without sockets, for tests of the agent.
 
-They keep the contract of connection.py. tests/functional/controller/api runs the same agent against real servers.
+They implement the contract of connection.py. tests/functional/controller/api runs the same agent against real servers.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ def host(n: int, m: int = 1) -> HostPort:
 
 @dataclass(eq=False)
 class FakeController:
-    """One controller. The test changes it at will; `connections` are those that live."""
+    """One controller, which the test can modify freely. `connections` holds its open connections."""
 
     number: int
     world: World
     alive: bool = True
-    silent: bool = False  # Takes connections, and answers none.
-    busy_seconds: float = 0.0  # How late it answers.
-    foreign: bool = False  # Shows a certificate of somebody else.
+    silent: bool = False  # Accepts connections but never responds.
+    busy_seconds: float = 0.0  # How long it delays each response.
+    foreign: bool = False  # Presents someone else's certificate.
     epoch: Epoch | None = None
     login_error: RPCError | None = None
     connections: list[FakeConnection] = field(default_factory=list)
@@ -56,7 +56,7 @@ class FakeController:
 
 
 class World:
-    """Controllers by address, one list that all publish, and one password each agent."""
+    """The controllers by address, the list that they all publish, and each agent's password."""
 
     def __init__(self, count: int) -> None:
         self.controllers = [FakeController(n, self) for n in range(count)]
@@ -66,15 +66,13 @@ class World:
         self.dialled: list[HostPort] = []
         self.cacerts: set[str] = set()
         self.changed = asyncio.Event()
-        self.authorities = "the authority"  # What controllers say, and whose certificates they show.
+        self.authorities = "the authority"  # The CA that controllers report, and that signs their certificates.
         self.certified_by = {"the authority"}
         self.has_quorum = True
         self.watchers = 0
         self.password_error = ""
-        self.forgets_passwords = False  # The answer to SetPasswords does not arrive.
-        self.parks_passwords = (
-            False  # A SetPasswords is not carried out before `carry_out_parked`; its connection ends.
-        )
+        self.forgets_passwords = False  # The response to SetPasswords is lost.
+        self.parks_passwords = False  # SetPasswords drops the connection, and only takes effect at `carry_out_parked`.
         self.parked: list[EntityPasswords] = []
 
     def publish(self, *groups: list[HostPort]) -> None:
@@ -83,13 +81,13 @@ class World:
         self.changed = asyncio.Event()
 
     def carry_out_parked(self) -> None:
-        """A controller that was cut off is back, and goes on with what it had been asked for."""
+        """Simulate a partitioned controller that comes back and completes its pending requests."""
         for asked in self.parked:
             self.passwords.update({change.tag: change.password for change in asked.changes})
         self.parked.clear()
 
     def connected(self) -> dict[int, int]:
-        """Controller -> how many live connections."""
+        """Return the number of open connections to each controller."""
         return {c.number: len(c.connections) for c in self.controllers if c.connections}
 
     async def connect(self, address: HostPort, conf: AgentConf) -> FakeConnection:

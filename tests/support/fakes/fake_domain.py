@@ -23,7 +23,7 @@ MODEL_UUID = "99999999-2222-4333-8444-555555555555"
 
 
 class FakeUsers:
-    """`admin`, who has not registered yet, until the test says otherwise."""
+    """Initially contains only `admin`, who has not registered yet."""
 
     def __init__(self) -> None:
         self.known = {"admin": User("admin", "admin", "superuser", None, "2026-01-01T00:00:00Z")}
@@ -65,7 +65,7 @@ class FakeUsers:
 
 
 class FakeAgents:
-    """Agents by tag, all of the controllers' own model."""
+    """Agents by tag, all in the controller model."""
 
     def __init__(self) -> None:
         self.kept: dict[str, str] = {}
@@ -93,7 +93,7 @@ def model(uuid: str, name: str, life: str = "alive") -> Model:
 
 
 class FakeModels:
-    """The controller's own model, until the test adds some."""
+    """Initially contains only the controller model."""
 
     def __init__(self) -> None:
         self.known = [model(MODEL_UUID, "controller")]
@@ -110,7 +110,7 @@ class FakeModels:
 
 
 class FakeAddresses:
-    """Two lists that the test sets; setting the agents' wakes those who watch."""
+    """Two address lists that the test sets. Setting the agents' list wakes its watchers."""
 
     def __init__(self) -> None:
         self.agents: Servers = ()
@@ -136,7 +136,7 @@ class FakeAddresses:
 
 
 class FakeConfig:
-    """Any key goes but `forbidden`."""
+    """Accepts every key except `forbidden`."""
 
     def __init__(self) -> None:
         self.kept: dict[str, str] = {}
@@ -173,7 +173,7 @@ class FakeController:
 
 
 class Fakes:
-    """All of them, and the Domain that they make up."""
+    """All the fakes, and the Domain built from them."""
 
     def __init__(self, ca_cert: str = "") -> None:
         self.controller = FakeController(ca_cert)
@@ -191,5 +191,5 @@ def _hashed(password: str) -> str:
 
 
 def servers(*groups: list[str]) -> Servers:
-    """host:port texts, a list for each controller -> what a login returns."""
+    """Convert one list of host:port strings per controller to the format that a login returns."""
     return tuple(tuple(scopes.host_port(text) for text in group) for group in groups)

@@ -1,4 +1,4 @@
-"""The cluster as its leader's worker sees it, with a list for the members: for tests of dbaccessor.member.leader."""
+"""A fake cluster as the leader's worker sees it, with the members in a list. For tests of dbaccessor.member.leader."""
 
 from __future__ import annotations
 
@@ -45,15 +45,15 @@ def request(operation: str, n: int, dqlite_id: int | None = None) -> MembershipR
 
 
 class Leader:
-    """Controller 0 leads these members, as the role manager and `Membership` see it.
+    """A cluster led by controller 0, as the role manager and `Membership` see it.
 
-    `requests` has the requests to its node. A member stores each change of the configuration after a moment.
+    `requests` records the requests to its node. Members store each configuration change after a short delay.
     """
 
     def __init__(self, members: list[Member], alive: set[int] | None = None) -> None:
         self.members = members
         self.alive = {m.dqlite_id for m in members} if alive is None else {100 + n for n in alive}
-        self.died: set[int] = set()  # Since they were asked last.
+        self.died: set[int] = set()  # Members that died after they were last probed.
         self.retiring: set[int] = set()
         self.requests: list[str] = []
         self.conf = CONF
@@ -83,7 +83,7 @@ class Leader:
         return self
 
     async def cluster(self) -> tuple[Member, ...]:
-        await asyncio.sleep(0)  # The others go on meanwhile, as they do on a network.
+        await asyncio.sleep(0)  # Let other tasks run, as a network call would.
         return tuple(self.members)
 
     async def add(self, dqlite_id: int, name: str) -> None:
@@ -116,7 +116,7 @@ class Leader:
 
 
 class Gate:
-    """The way to the node for the changes of `Membership`."""
+    """The gate through which `Membership` sends its changes to the node."""
 
     def __init__(self, leader: Leader) -> None:
         self.add, self.remove = leader.add, leader.remove
@@ -135,7 +135,7 @@ def play(leader: Leader, work: Callable[[Membership], Awaitable[Any]]) -> Any:
 
 
 def failing(monkeypatch: pytest.MonkeyPatch, name: str, times: int) -> list[errors.NotReady]:
-    """Let a function of the registry fail so often before it works."""
+    """Make a registry function fail this many times before it succeeds."""
     works = getattr(node_rows, name)
     refusals = [errors.NotReady("no leader") for _ in range(times)]
 

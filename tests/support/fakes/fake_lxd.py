@@ -1,6 +1,6 @@
-"""The part of LXD's REST API that the provider uses, over TLS on loopback. Its containers run nothing.
+"""A fake of the LXD REST API subset that the provider uses, over TLS on loopback. Its containers run nothing.
 
-Its status codes and operations follow the source of LXD 5.21.7 and 6.9. The texts of its errors are its own.
+Its status codes and operations follow the source of LXD 5.21.7 and 6.9, but its error messages do not.
 """
 
 from __future__ import annotations
@@ -43,10 +43,10 @@ class FakeLxd:
         self.image = {"fingerprint": FINGERPRINT, "architecture": platform.machine(), "type": "container"}
         self.command_result = (0, "")
         self.is_down = False
-        self.offline: set[str] = set()  # The containers whose member of LXD's cluster is down.
-        self.busy: set[str] = set()  # The containers that LXD still creates.
+        self.offline: set[str] = set()  # Containers whose LXD cluster member is down.
+        self.busy: set[str] = set()  # Containers that LXD is still creating.
         self.addresses = {"inet": "10.0.0.2"}
-        self.unanswered = 0  # The request with this number is carried out, but its answer is lost.
+        self.unanswered = 0  # The request with this number takes effect, but its response is lost.
         self._operations: list[dict[str, Any]] = []
 
     def provider(self, model: str = "model", cluster: str = "cluster") -> LxdProvider:
@@ -125,7 +125,7 @@ class FakeLxd:
         return self._operation()
 
     def _operation(self, error: str = "", metadata: object = None) -> Answer:
-        """Answer that the operation runs. Only a later request gets its outcome. It names no resources, as in LXD 6."""
+        """Respond with a running operation, whose outcome needs another request. As in LXD 6, it lists no resources."""
         running = {"id": str(len(self._operations)), "status": "Running", "err": "", "resources": {}, "metadata": {}}
         outcome = {"status": "Failure" if error else "Success", "err": error, "metadata": metadata}
         self._operations.append(running | outcome)

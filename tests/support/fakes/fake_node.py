@@ -1,6 +1,6 @@
 """A scripted fake Dqlite node for tests of the client. It speaks the wire protocol on socket pairs.
 
-It keeps no database. Each test gives it a script: a function from a request to its answer.
+It has no database. Each test gives it a script, which is a function from a request to its response.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ from dbaccessor.sql import counters, marks
 
 @dataclass(frozen=True)
 class Request:
-    """One request as it arrived: its type, and its text where it has one (a statement, a name)."""
+    """A received request: its type, and its text (a statement or a name) if it has one."""
 
     type: int
     text: str
 
 
-# What a script may answer besides bytes, and a coroutine that returns one of them later.
+# A script returns bytes, one of the following, or a coroutine that returns any of these later.
 END = object()  # Close the connection.
-SILENCE = object()  # Answer nothing, and keep the connection.
+SILENCE = object()  # Send no response, and keep the connection open.
 
 
 @dataclass(frozen=True)
@@ -66,12 +66,12 @@ def result(last_insert_id: int = 0, rows_affected: int = 0) -> bytes:
 
 
 def rows(*values: int, done: bool = True) -> bytes:
-    """One column of integers."""
+    """Encode a result with one column of integers."""
     body = words(1) + text("n") + b"".join(words(1, value) for value in values)
     return message(7, body + (b"\xff" if done else b"\xee") * 8)
 
 
-# The client sends these around the statements that a test is about.
+# The client sends these statements before and after the ones under test.
 _ROUTINE = ("PRAGMA cache_spill = OFF", pipeline.REFRESH_SQL, "SAVEPOINT one_schema", "RELEASE one_schema")
 _ANCHOR = message(7, words(3) + text("n") * 3 + words(0x111, 1, 1, 1) + b"\xff" * 8)
 DATABASE = message(4, words(0))
@@ -79,7 +79,7 @@ EMPTY = message(8, words(0))
 
 
 def members(*named: tuple[int, str, int]) -> bytes:
-    """Members as (id, name, role), role 0 being a voter."""
+    """Encode members given as (id, name, role). Role 0 is a voter."""
     return message(3, words(len(named)) + b"".join(words(i) + text(name) + words(role) for i, name, role in named))
 
 
@@ -88,18 +88,19 @@ def leader(dqlite_id: int = 7, name: str = "controller-0-7") -> bytes:
 
 
 def healthy_leader(asked: Request) -> object:
-    """Answer everything as a healthy leader would that is the only voter and has nothing to tell."""
+    """Respond to every request like a healthy leader that is the only voter and has no data."""
     return {3: DATABASE, 8: result(), 9: rows(1), 0: leader(), 16: members((7, "controller-0-7", 0))}.get(
         asked.type, EMPTY
     )
 
 
 class FakeNode:
-    """`asked` is all it was asked, on any connection. `script` may be replaced at any time.
+    """A fake node that also serves as a Database connector, in which case it is the leader.
 
-    As the connector that Database wants, it is the leader; `others` are the fake nodes of other members by name. `word`
-    is what it tells of its terms, or SILENCE or END; None: it knows no such question. `terms_asked`: how often it was
-    asked; `asked_who_leads`: how often the connector was.
+    `asked` records the requests from all connections. `script` may be replaced at any time. `others` holds the other
+    members' fake nodes by name. `report` produces the response to a terms request, which may be SILENCE or END. If it
+    is None, the node does not support that request. `terms_asked` counts terms requests, and `asked_who_leads` counts
+    the connector's leader lookups.
     """
 
     name = "controller-0-7"
@@ -136,7 +137,7 @@ class FakeNode:
         return self.connections[-1]
 
     async def to_leader(self, *, deadline: float) -> Connection:
-        """The connector that Database wants."""
+        """Connect to this node. This implements Database's connector interface."""
         if asyncio.get_running_loop().time() >= deadline:
             raise errors.NotReady("too late for the fake node")
         return await self.connect()
@@ -167,8 +168,8 @@ class FakeNode:
         for far in self._unserved:
             far.close()
         for writer in self._writers:
-            # Not close(): nobody may be left to take what is still to be sent. One that was closed with something to
-            # send, and has sent it by now, has no loop any more; Python 3.11's abort does not expect that.
+            # close() could hang on unsent data that nobody will read. A transport that was closed with pending data,
+            # and has since flushed it, no longer has a loop, which makes abort() raise on Python 3.11.
             with contextlib.suppress(AttributeError):
                 writer.transport.abort()
 
@@ -197,7 +198,7 @@ class FakeNode:
                 if asked.text == counters.SET_ROWID:
                     writer.write(rows())
                     continue
-                if asked.text in (marks.NEWEST, marks.FIND):  # There is an anchor, which is gone when it is needed.
+                if asked.text in (marks.NEWEST, marks.FIND):  # An anchor exists, but is gone by the time it is needed.
                     writer.write(_ANCHOR if asked.text == marks.NEWEST else rows())
                     continue
                 if asked.text.startswith(f"INSERT INTO {marks.MARKS}"):
@@ -222,7 +223,7 @@ class FakeNode:
 
 
 class FakeTerms:
-    """The link that asks a fake node for its terms."""
+    """The link that queries a fake node for its terms."""
 
     def __init__(self, node: FakeNode) -> None:
         self.closed = False

@@ -1,4 +1,4 @@
-"""An in-memory provider that keeps the contract of controller.domain.providers.interface, with injected faults."""
+"""An in-memory provider with fault injection. It implements controller.domain.providers.interface."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ Step = Callable[[str], Awaitable[None]]
 
 
 class FakeCloud:
-    """What all providers of one test share. `made` and `ended` are its log: uuids in order."""
+    """The state that all providers in a test share. `made` and `ended` log the UUIDs in order."""
 
     def __init__(self, name: str = "http://cloud:1") -> None:
         self.name = name
@@ -21,7 +21,7 @@ class FakeCloud:
         self.stopped: set[str] = set()
         self.made: list[str] = []
         self.ended: list[str] = []
-        # By uuid, "" for every one: what each start says instead, until it is used up.
+        # Errors that successive starts raise, by UUID. The key "" matches every UUID.
         self.start_troubles: dict[str, list[ProviderError]] = {}
         self.stop_troubles: list[ProviderError] = []
         self.list_troubles: list[ProviderError] = []
@@ -30,7 +30,7 @@ class FakeCloud:
         self.most_under_way = 0
 
     def make(self, uuid: str, tag: str, spec: Spec | None = None) -> Instance:
-        """An instance that nobody asked this cloud for."""
+        """Create an instance that no provider requested."""
         self.made.append(uuid)
         self.instances[uuid] = Instance(uuid, f"i-{len(self.made)}", f"10.0.0.{len(self.made)}")
         self.tags[uuid] = tag
@@ -39,7 +39,7 @@ class FakeCloud:
 
 
 class FakeProvider:
-    """One model's part of it. `step` is called before and after each thing it does."""
+    """One model's view of the cloud. `step` is called before and after each operation."""
 
     def __init__(
         self, cloud: FakeCloud, tag: str = "model", step: Callable[[str], Awaitable[None]] | None = None

@@ -26,7 +26,7 @@ def others(count: int) -> list[FakeNode]:
 
 
 def hold(play: Play, voters: int = 3, extra: tuple[tuple[int, str, int], ...] = ()) -> None:
-    """Play on a leader that names so many voters, itself the first."""
+    """Run `play` against a leader that lists this many voters, with itself first."""
 
     async def run() -> None:
         async with FakeNode() as node:
@@ -58,9 +58,9 @@ def count_requests(nodes: list[FakeNode]) -> int:
 
 
 def record_requests(node: FakeNode, rest: list[FakeNode]) -> list[str]:
-    """Return the list of what is asked from now on, of the leader and of the voters, who go on as before.
+    """Start recording the requests to the leader and the voters, and return the list. Responses are unaffected.
 
-    "voter": whom it follows; "terms": its terms.
+    "voter" marks a request for a voter's current leader, and "terms" a request for its terms.
     """
     order: list[str] = []
 
@@ -82,6 +82,6 @@ def record_requests(node: FakeNode, rest: list[FakeNode]) -> list[str]:
 
 @contextmanager
 def unconfirmed() -> Iterator[None]:
-    """The last reason may be another one on a slow machine, where the deadline passes at any place."""
+    """Expect NotReady. Several reasons are accepted, because on a slow machine the deadline can expire anywhere."""
     with pytest.raises(errors.NotReady, match="confirmed|too late|in time|deadline|no response|busy|closed"):
         yield

@@ -1,7 +1,7 @@
-"""A model's database as a single-instance worker gets it: SQLite behind a fence, with every step shown to the test.
+"""A fake model database for single-instance workers: SQLite behind a fence, with every step reported to the test.
 
-It keeps the guarantees of FencedDatabase that a worker relies on. The holder with the highest fence shuts out all
-others, a transaction is atomic, and an unknown outcome raises Indefinite.
+It provides the FencedDatabase guarantees that a worker relies on. The holder with the highest fence locks out all
+others, transactions are atomic, and an unknown outcome raises Indefinite.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class Fenced(Exception):
 
 
 class Store:
-    """The database itself. `fence` is the highest token that was ever seen."""
+    """The shared database. `fence` is the highest token seen so far."""
 
     def __init__(self, *patches: str) -> None:
         self.sqlite = sqlite3.connect(":memory:", isolation_level=None)
@@ -54,7 +54,7 @@ class SqliteTransaction:
 
 
 class FencedStore:
-    """What one holder has of it. `step` is called before each transaction and after each that wrote."""
+    """One holder's access to the store. `step` is called before each transaction, and after each one that wrote."""
 
     def __init__(self, store: Store, token: int = 0, step: Callable[[str], Awaitable[None]] | None = None) -> None:
         self._store = store
@@ -73,7 +73,7 @@ class FencedStore:
         if self._token < self._store.fence:
             raise Fenced(f"{self._token} is older than {self._store.fence}")
         self._store.fence = self._token
-        # Nothing else runs meanwhile: neither of the transaction's methods waits for anything.
+        # Nothing else can run in the meantime, because the transaction's methods never suspend.
         self._store.sqlite.execute("BEGIN")
         try:
             found = await fn(SqliteTransaction(self._store, read_only=read_only))

@@ -1,7 +1,7 @@
-"""Leases as the controllers of the first release keep them, beside those of this one, on one SQLite database.
+"""The first release's lease handling, running alongside the current version on one SQLite database.
 
-They know no heartbeats: each renews every row that it holds, and judges a lease by its row alone. The statements are
-those of the release, word for word.
+The first release has no heartbeats: each controller renews every row that it holds, and judges a lease by its row
+alone. The SQL statements are copied verbatim from that release.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ CHANGES = (
 
 
 class SqlTable:
-    """What lease_table.Table does, with the product's own statements, and with those of the first release."""
+    """The equivalent of lease_table.Table, using the SQL of both the current version and the first release."""
 
     def __init__(self, patches: Iterable[schema.Patch]) -> None:
         self.sqlite = sqlite3.connect(":memory:", isolation_level=None)
@@ -90,7 +90,7 @@ class SqlTable:
 
 
 class FormerManager:
-    """The part of a lease manager that the tests of faults use. `way` leads to the table, and loses what it likes."""
+    """The subset of a lease manager that the fault tests use. `way` is its possibly lossy access to the table."""
 
     def __init__(self, way: Any, holder: str, timing: Timing, clock: Clock) -> None:
         self._way = way
@@ -103,7 +103,7 @@ class FormerManager:
         self._tried = 0
 
     async def run(self) -> None:
-        """Renew each row that is held, once a second. A lease that is given up, or lost, runs out."""
+        """Renew each held row once a second. A lease that is released or lost is left to expire."""
         while True:
             await asyncio.gather(*map(self._renew, list(self._held)))
             await asyncio.sleep(self._timing.renew_seconds(self._timing.duration_seconds))

@@ -1,4 +1,4 @@
-"""localjuju's cloud without hosts: the real service and its real log, with launches that only take their time."""
+"""localjuju's cloud without hosts: the real service and log, with launches that are only a delay."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from localjuju.provider.cloud import Cloud
 
 
 class NoHosts:
-    """Launches nothing, and takes a moment for it. `troubles` are raised by the next launches."""
+    """A launcher that only waits briefly. The next launches raise the errors in `troubles`."""
 
     def __init__(self, seconds: float = 0.05) -> None:
         self.seconds = seconds
@@ -24,7 +24,7 @@ class NoHosts:
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def die(self, instance: str) -> None:
-        """Its host goes down by itself. From any thread."""
+        """Simulate an unexpected host failure. Can be called from any thread."""
         assert self._loop is not None, "nothing was launched yet"
         self._loop.call_soon_threadsafe(self.up[instance].set)
 
@@ -46,13 +46,13 @@ class NoHosts:
 
 @contextlib.asynccontextmanager
 async def served(log: Path, hosts: NoHosts | None = None) -> AsyncIterator[str]:
-    """The service in this loop; yields its address."""
+    """Run the service in this event loop, and yield its address."""
     server = await cloud_server.serve(Cloud(hosts or NoHosts(), cloud_log.CloudLog(log)), "127.0.0.1", 0)
     with contextlib.closing(server):  # From Python 3.12 on, `async with` would wait for every caller to hang up.
         yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        # Whoever was accepted in this very moment has its socket in a task that has not begun. Cancelled now, it would
-        # leave the socket open; so would it in a server that is closed. So nobody is accepted any more, the task goes
-        # on to where the conversation begins, which closes what it was given, and the server ends after that.
+        # A connection that was just accepted belongs to a task that has not started yet. Cancelling that task, or
+        # closing the server, would leak the socket. So first stop accepting, then let the task reach the handler, which
+        # closes its socket, and only then close the server.
         for listening in server.sockets:
             asyncio.get_running_loop().remove_reader(listening.fileno())
         for _ in range(3):
@@ -61,7 +61,7 @@ async def served(log: Path, hosts: NoHosts | None = None) -> AsyncIterator[str]:
 
 @contextlib.contextmanager
 def serving_in_thread(log: Path, hosts: NoHosts | None = None) -> Iterator[str]:
-    """The service on a thread of its own; yields its address."""
+    """Run the service on a separate thread, and yield its address."""
     loop = asyncio.new_event_loop()
     ready, stop, url = threading.Event(), asyncio.Event(), ""
 
@@ -86,7 +86,7 @@ def serving_in_thread(log: Path, hosts: NoHosts | None = None) -> Iterator[str]:
 
 
 def instance_events(log: Path) -> dict[str, list[str]]:
-    """Return by uuid what became of its instances: the events, without who asked."""
+    """Return each UUID's instance events, without the callers' names."""
     found: dict[str, list[str]] = {}
     for event in cloud_log.read(log):
         if not event["event"].startswith("asked"):

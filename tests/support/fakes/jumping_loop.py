@@ -1,4 +1,4 @@
-"""An event loop whose time jumps: when nothing is ready, the clock goes on to the next timer at once."""
+"""An event loop with virtual time: when nothing is ready, the clock jumps straight to the next timer."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _T = TypeVar("_T")
 
 
 class _Selector(selectors.SelectSelector):
-    """Never waits; tells its loop how long it was asked to."""
+    """A selector that never waits, and instead reports the requested timeout to its loop."""
 
     loop: JumpingLoop
 
@@ -25,7 +25,7 @@ class _Selector(selectors.SelectSelector):
 
 
 class JumpingLoop(asyncio.SelectorEventLoop):
-    """Its `time` begins at 0. Only for tests without sockets, threads or processes."""
+    """An event loop whose `time` starts at 0. Only for tests without sockets, threads or processes."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -38,6 +38,6 @@ class JumpingLoop(asyncio.SelectorEventLoop):
 
 
 def run(main: Coroutine[Any, Any, _T]) -> _T:
-    """As asyncio.run, on such a loop."""
+    """Like asyncio.run, but on a JumpingLoop."""
     with asyncio.Runner(loop_factory=JumpingLoop) as runner:
         return runner.run(main)

@@ -1,4 +1,4 @@
-"""Lease managers that share one table in memory, on a loop whose time jumps."""
+"""Lease managers that share one in-memory table, on an event loop with virtual time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DURATION = TIMING.duration_seconds
 
 
 class ManagerUnderTest:
-    """A manager, its store, and its clocks, which can be set off against each other."""
+    """A manager with its store and its clocks, which can be skewed relative to each other."""
 
     def __init__(self, table: Table, holder: str, *, epoch: Epoch | None = None) -> None:
         self.store = MemoryStore(table, 0.001)
@@ -37,7 +37,7 @@ class ManagerUnderTest:
         self.task.cancel()
 
     def kill(self) -> None:
-        """What kill -9 leaves behind: nothing is given up."""
+        """Simulate kill -9: stop without releasing any lease."""
         self.store.cut = True
         self.task.cancel()
 

@@ -1,4 +1,4 @@
-"""The lease tables in memory: the contract of controller.leases.store, without a database.
+"""In-memory lease tables that implement the contract of controller.leases.store without a database.
 
 `Table` is the state that several stores share. A `MemoryStore` is one controller's access to it, with faults that the
 test injects. It passes the same checks as the real store (lease_contract.py).
@@ -17,14 +17,15 @@ from dbaccessor import errors
 
 _T = TypeVar("_T")
 
-# What becomes of the next change: carry it out (None), or raise this before or after having carried it out.
+# The fate of the next change: None applies it normally, and an error is raised before or after applying it.
 Trouble = tuple[str, errors.DbAccessorError] | None
 
 
 class Table:
-    """Rows by key, each with the number of the change that made it, and all the states that there ever were.
+    """Rows by key, each with the number of the change that wrote it, and the history of all states.
 
-    `heartbeats` are by incarnation, `beats` all that there ever were."""
+    `heartbeats` holds the current heartbeats by incarnation, and `beats` every heartbeat so far.
+    """
 
     def __init__(self) -> None:
         self.rows: dict[Key, tuple[Row, int]] = {}
@@ -75,9 +76,12 @@ class Table:
 
 
 class MemoryStore:
-    """One controller's way to the table. `seconds` is how long every answer takes; while `cut` none comes, and while
-    `deaf` none is heard, though what was asked for is done. What is asked before `silent_until`, on the loop's clock,
-    is never answered."""
+    """One controller's access to the table.
+
+    `seconds` is the latency of each response. While `cut` is set, requests get no response. While `deaf` is set, they
+    take effect but the response is lost. Requests made before `silent_until`, on the loop's clock, never get a
+    response.
+    """
 
     def __init__(self, table: Table, seconds: float = 0.0) -> None:
         self.table = table

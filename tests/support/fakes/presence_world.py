@@ -1,4 +1,4 @@
-"""Controllers that report their agents into real rows. A test moves the agents, and lets seconds pass."""
+"""Controllers that record their agents' presence in real rows. A test moves the agents and advances time."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ AGENT = Agent("web-uuid", "machine-0")
 
 
 def controller_database() -> SqliteDatabase:
-    """Return the database `controller` of three members, which run this version."""
+    """Return the `controller` database of three members that run this version."""
     database = SqliteDatabase(*CONTROLLER)
     database.sqlite.execute(f"ALTER TABLE controller_node ADD COLUMN application DEFAULT {schema.VERSION}")
     for n in "012":

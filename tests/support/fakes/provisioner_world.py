@@ -21,12 +21,12 @@ STRANGER = "11111111-0000-4000-8000-000000000000"
 
 
 async def no_api() -> None:
-    """The draft of an agent.conf if TLS is off."""
+    """Return no draft agent.conf, as when TLS is disabled."""
 
 
 @dataclass
 class World:
-    """What outlives every holder: the database and the cloud."""
+    """The state that outlives every lease holder: the database and the cloud."""
 
     store: Store = field(default_factory=lambda: Store(*PATCHES))
     cloud: FakeCloud = field(default_factory=FakeCloud)
@@ -64,7 +64,7 @@ class World:
         await self._apart(lambda tx: tables.retry(tx, numbers))
 
     async def _apart(self, body):
-        # An operator's own transaction, which knows nothing of fences. It is announced before.
+        # An operator's transaction, which ignores fences. The provisioner is woken before it runs.
         self.wake.set()
         return await FencedStore(self.store, self.store.fence).run(body)
 

@@ -1,4 +1,4 @@
-"""A control.socket that answers with the test's bytes, or not at all, like a killed controllerd."""
+"""A fake control.socket that responds with the test's bytes, or not at all, like a killed controllerd."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Request:
-    """One request: its path, and its body, parsed."""
+    """One request, with its path and parsed body."""
 
     target: str
     body: Any
@@ -22,7 +22,7 @@ class Request:
 
 Answer = Callable[[Request], bytes]
 
-# The connection ends, and nothing was answered.
+# Closes the connection without a response.
 TORN = b""
 
 
@@ -33,7 +33,7 @@ def answer(document: object, status: int = 200) -> bytes:
 
 @contextlib.contextmanager
 def raw_socket(path: Path, answers: Answer) -> Iterator[list[Request]]:
-    """Serve on `path`; yield what was asked, one after the other."""
+    """Serve on `path`, and yield the requests in the order received."""
     everything: list[Request] = []
 
     class Handler(socketserver.StreamRequestHandler):

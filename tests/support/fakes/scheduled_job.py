@@ -1,4 +1,4 @@
-"""One job with the scheduler's real transactions, on SQLite. The test plays the worker, the process and the clock."""
+"""One job with the scheduler's real transactions, on SQLite. The test acts as the worker, the process and the clock."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class ScheduledJob:
         self.change(lambda record: record.end(self.definition, ended), output)
 
     def run(self, outcome: str = "succeeded", seconds: float = 0, output: str = "") -> Started | None:
-        """Let the clock go on until a run is due, and play that run."""
+        """Advance the clock until a run is due, and simulate that run."""
         self.now = max(self.now, self.record.due_at(self.definition, self.now))
         if (started := self.start()) is not None:
             self.now += seconds
@@ -82,7 +82,7 @@ class ScheduledJob:
 
 
 def _complete(coroutine):
-    """Return the result of a coroutine that never waits. A year of runs would spend its time on event loops."""
+    """Run a coroutine that never suspends. With an event loop, a simulated year of runs would be too slow."""
     try:
         coroutine.send(None)
     except StopIteration as done:

@@ -1,4 +1,4 @@
-"""A stand-in for a Database, for rules about rows: SQLite itself, transactions one after another."""
+"""A fake Database for testing rules about rows. It runs transactions serially on plain SQLite."""
 
 from __future__ import annotations
 
@@ -63,9 +63,9 @@ class SqliteDatabase:
     ) -> Rows:
         return await self.run(lambda tx: tx.query(sql, params), read_only=True)
 
-    peek = read  # Of a FencedDatabase.
+    peek = read  # Part of FencedDatabase's interface.
 
-    # What the body of a transaction may do.
+    # The transaction interface
 
     async def execute(self, sql: str, params: tuple = ()) -> Result:
         if self._read_only:

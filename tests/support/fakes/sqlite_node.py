@@ -1,7 +1,7 @@
-"""A stand-in for connections to one healthy leader: SQLite itself, with faults that the test injects.
+"""Fake connections to one healthy leader, backed by plain SQLite, with faults that the test injects.
 
-It keeps the guarantees of Connection that a committer relies on. A failed BEGIN does nothing, a batch is atomic, and an
-unknown outcome raises Indefinite.
+They provide the Connection guarantees that a committer relies on. A failed BEGIN does nothing, a batch is atomic, and
+an unknown outcome raises Indefinite.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from dbaccessor.dqlite.protocol.connection import Member, Query, Role
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.network.raft_terms import LocalTerms
 
-# What to do with the next batch: carry it out (None), or raise this before or after having carried it out.
+# The fate of the next batch: None applies it normally, and an error is raised before or after applying it.
 Trouble = tuple[str, errors.DbAccessorError] | None
 NAME = "controller-0-7"
 
 
 class SqliteNode:
-    """The connector that Database wants. `troubles` are used up batch by batch; `batches` are what came."""
+    """A connector for Database. Each batch consumes one of `troubles`, and is recorded in `batches`."""
 
     identity = None
     own_name = ""
@@ -116,7 +116,7 @@ class SqliteConnection:
             raise errors.NotReady(str(error), code=5) from error
 
     async def ask(self, *_, changes):
-        """Only a commit's mark comes this way. As in a full database, transactions go without one."""
+        """Reject the request, which is always a commit mark. As in a full database, transactions go without one."""
         raise errors.Refused("database or disk is full", code=errors.FULL)
 
     async def run(self, call, *, deadline_seconds=None):

@@ -1,5 +1,5 @@
-"""Fault runs: clients that write down what they saw, faults by a seed, and a judge that reads the history afterwards.
+"""Fault runs: clients record a history, a seed chooses the faults, and a checker verifies the history afterwards.
 
-client.py writes the history, linearizable.py and verdict.py read it (both pure), nemesis.py throws the dice, and
-on_loopback.py, on_in_process.py and on_localjuju.py carry out what they say.
+client.py writes the history, and linearizable.py and verdict.py check it without any I/O. nemesis.py chooses the
+faults, which on_loopback.py, on_in_process.py and on_localjuju.py inject.
 """

@@ -1,9 +1,9 @@
-"""The program of one machine in a fault run of local reads: it moves money, and reads at every level.
+"""The per-machine client in a fault run of local reads. It transfers money and reads at every level.
 
 It also runs the workloads of `fault_run.archives`, `fault_run.migrations` and `fault_run.orders` on the same database,
 and that of `fault_run.chain` on another.
 
-Arguments: the member's directory, the file for the history, and a seed. `fault_run.on_local_reads` starts it.
+Its arguments are the member's directory, the history file and a seed. `fault_run.on_local_reads` starts it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from dbaccessor import dbapi
 from dbaccessor.client.local_reads.reader import LocalReader
 from fault_run import archives, chain, migrations, orders
 
-ACCOUNTS = 2500  # A cursor takes them in three parts.
+ACCOUNTS = 2500  # A cursor fetches them in three batches.
 STALE_SECONDS = 0.3
 METRICS_HOST = "127.0.0.1"  # Each machine has its own network namespace.
 _ARCHIVE_PAUSE_SECONDS = 20.0
@@ -60,9 +60,11 @@ _ALL_ACCOUNTS = "SELECT id, balance, number, token, weight FROM account CROSS JO
 
 
 class Bank:
-    """Each line of the history has a `kind`, the times `began` and `ended`, and the transfer's `number` and `token`.
+    """The bank workload.
 
-    A read promises all that was known before `since`, and at least the number `floor`, which its connection has seen.
+    Each history line has a `kind`, the `began` and `ended` times, and the transfer's `number` and `token`. A read must
+    reflect everything that was known before `since`, and at least transfer `floor`, which its connection has already
+    seen.
     """
 
     def __init__(self, directory: str, history: str, seed: int) -> None:
@@ -70,7 +72,7 @@ class Bank:
         self._history = os.open(history, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
         self._random = random.Random(seed)
         self._order_phase = self._random.uniform(0, _ORDER_SECONDS)
-        self._was_local: dict[str, bool] = {}  # By the text of the statement. Each kind of read has its own.
+        self._was_local: dict[str, bool] = {}  # Keyed by statement text, which is unique to each kind of read.
         read = LocalReader.read
 
         def counted(reader: LocalReader, database: str, query: Any, moment: float) -> object:
@@ -102,7 +104,7 @@ class Bank:
             *[(self._write_in_bursts, autocommit)] * _BURST_THREADS,
         ):
             threading.Thread(target=self._repeat, args=(work, options), daemon=True).start()
-        if self._directory.endswith("0"):  # It searches for the leader by itself, which takes a crowded machine's time.
+        if self._directory.endswith("0"):  # Only on one machine: its own leader search is costly under load.
             threading.Thread(target=asyncio.run, args=(self._read_async(),), daemon=True).start()
         threading.Thread(target=self._report_paths, daemon=True).start()
         sys.stdin.read()
@@ -142,7 +144,7 @@ class Bank:
         self._pause(0.2)
 
     def _slowly(self, db: dbapi.Connection, floor: list[int]) -> None:
-        """Hold one state while many transactions pass."""
+        """Keep one snapshot open while many transactions commit."""
         began, rows = time.monotonic(), []
         cursor = db.execute(_ALL_ACCOUNTS)
         ended, is_local = time.monotonic(), self._was_local.get(_ALL_ACCOUNTS, False)
@@ -186,7 +188,7 @@ class Bank:
 
     def _order(self, db: dbapi.Connection, floor: list[int]) -> None:
         orders.order(db, self._random, self._record)
-        # The threads of a machine wake together, so that they compete without keeping the write lock busy for good.
+        # A machine's threads wake together, so that they contend for the write lock without holding it constantly.
         time.sleep(_ORDER_SECONDS - (time.monotonic() + self._order_phase) % _ORDER_SECONDS)
 
     def _link_in_transaction(self, db: dbapi.Connection, floor: list[int]) -> None:
@@ -194,7 +196,7 @@ class Bank:
         self._pause(self._random.choice((0, 0.5)))
 
     def _write_in_bursts(self, db: dbapi.Connection, floor: list[int]) -> None:
-        """The threads of all machines wake together, so that the leader has writes that can share a commit."""
+        """Wake the threads of all machines together, so that the leader has writes that can share a commit."""
         time.sleep(_BURST_SECONDS - time.monotonic() % _BURST_SECONDS)
         chain.claim_seat(db, int(time.monotonic() / _BURST_SECONDS), self._record)
         for _ in range(2):
@@ -212,7 +214,7 @@ class Bank:
                     counts = commit_paths.read(METRICS_HOST)
                 except OSError:
                     continue
-                # A member that has started again counts from zero.
+                # A restarted member counts from zero.
                 self._record(kind="commits", paths=counts - counted if counts >= counted else counts)
                 counted = counts
 

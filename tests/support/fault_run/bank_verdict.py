@@ -1,4 +1,4 @@
-"""Checks the history of `fault_run.bank_client`. Pure."""
+"""Checks the history of `fault_run.bank_client`. No I/O."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ Line = Mapping[str, Any]
 
 
 def problems(history: Sequence[Line], tokens: Mapping[int, str]) -> Iterator[str]:
-    """Yield what a correct database could not have done. `tokens` has each committed transfer's token by number."""
+    """Yield the anomalies in the history. `tokens` maps each committed transfer's number to its token."""
     yield from (f"error: {line['text']}" for line in history if line["kind"] == "error")
-    # A transfer is known once it was acknowledged, and also once any read has shown it.
+    # A transfer is known once it has been acknowledged, or once any read has returned it.
     known = sorted((line["ended"], line["number"]) for line in history if "number" in line)
     newest = [0, *itertools.accumulate((number for _, number in known), max)]
     for line in history:
@@ -29,7 +29,7 @@ def problems(history: Sequence[Line], tokens: Mapping[int, str]) -> Iterator[str
 
 
 def counts(history: Sequence[Line]) -> dict[str, tuple[int, int]]:
-    """Return for each kind of line how many there are, and how many of them the copy has answered."""
+    """Return the number of lines of each kind, and how many of them the replica served."""
     total = collections.Counter(line["kind"] for line in history)
     local = collections.Counter(line["kind"] for line in history if line.get("local"))
     return {kind: (count, local[kind]) for kind, count in sorted(total.items())}

@@ -1,7 +1,7 @@
-"""The workload of `fault_run.bank_client` whose transactions and autocommit writes all extend one chain.
+"""The `fault_run.bank_client` workload whose transactions and autocommit writes all extend one chain.
 
-Each link has the next position, and names the token of the link before it. No constraint keeps a token or a position
-from being stored twice, so a doubled write or a lost update stays visible. `fault_run.chain_verdict` is its judge.
+Each link has the next position and the token of the previous link. No constraint prevents a token or a position from
+being stored twice, so a duplicated write or a lost update stays visible. `fault_run.chain_verdict` checks the result.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ WRITES_ALONE = ("link alone", "link refused", "seat won", "seat lost")
 _NEWEST = "SELECT position, token FROM link ORDER BY id DESC LIMIT 1"
 _NEXT = f"SELECT :token, position + 1, token, NULL FROM ({_NEWEST})"
 _INTO = "INTO link (token, position, previous, seat)"
-# Each has inserted a good link by the time that it fails. The key is the name of its error.
+# Each of these inserts a valid link before it fails. The key is the name of its error.
 _FAILING = {
     "SQLITE_CONSTRAINT_CHECK": f"{_INTO} {_NEXT} UNION ALL VALUES (:token, -1, 0, NULL)",
     "SQLITE_CONSTRAINT_NOTNULL": f"{_INTO} {_NEXT} UNION ALL VALUES (NULL, 0, 0, NULL)",
@@ -49,7 +49,7 @@ Record = Callable[..., None]
 
 
 class _TakenBack(Exception):
-    """Rolls a block back."""
+    """Raised to roll a block back."""
 
 
 def transact(db: dbapi.Connection, choose: random.Random, record: Record) -> None:
@@ -57,7 +57,7 @@ def transact(db: dbapi.Connection, choose: random.Random, record: Record) -> Non
     (kind,) = choose.choices(TRANSACTIONS, (6, 1, 1))
     with _recorded(kind, record) as line, contextlib.suppress(_TakenBack), db.transaction():
         line["read"] = newest = list(db.execute(_NEWEST).fetchone())
-        time.sleep(choose.choice((0, 0, 0.05)))  # Faults hit the pauses.
+        time.sleep(choose.choice((0, 0, 0.05)))  # Pause so that faults can hit mid-transaction.
         if kind == "link only read":
             line["read again"] = list(db.execute(_NEWEST).fetchone())
         else:
@@ -85,14 +85,14 @@ def _add_link(db: dbapi.Connection, choose: random.Random, token: str, newest: l
     else:
         made_up = choose.random()
     if choose.random() < 0.2:
-        db.execute("SELECT sqlite_version()")  # Only the leader answers this.
+        db.execute("SELECT sqlite_version()")  # Only the leader can run this.
     db.execute("UPDATE link SET made_up = ? WHERE id = ?", (made_up, rowid))
     row = db.execute(f"SELECT {', '.join(COLUMNS)} FROM link WHERE id = ?", (rowid,)).fetchone()
     return dict(zip(COLUMNS, row, strict=True))
 
 
 def _is_on_replica(db: dbapi.Connection) -> bool:
-    """Only the replica can call a function of the program."""
+    """Return whether this runs on the replica. Only the replica can call a function that the program defines."""
     db.create_function("is_here", 0, lambda: True)
     try:
         return bool(db.execute("SELECT is_here()").fetchone()[0])
@@ -119,7 +119,7 @@ def write_alone(db: dbapi.Connection, choose: random.Random, record: Record) -> 
 
 
 def _read_by_empty_write(db: dbapi.Connection, record: Record) -> None:
-    """This write changes no page, so a deposed leader could answer it."""
+    """Read with a write that changes no page, which a deposed leader might therefore serve."""
     empty_write = "UPDATE link SET token = token WHERE id = (SELECT max(id) FROM link) RETURNING id, position"
     with _recorded("link only read", record) as line:
         rowid, position = db.execute(empty_write).fetchone()
@@ -141,7 +141,7 @@ def _fail(db: dbapi.Connection, choose: random.Random, record: Record) -> None:
 
 
 def claim_seat(db: dbapi.Connection, seat: int, record: Record) -> None:
-    """Compete with the other writers of this moment for one primary key, in autocommit mode."""
+    """Race the other concurrent writers for one primary key, in autocommit mode."""
     with _recorded("seat won", record) as line:
         line["seat"] = seat
         try:

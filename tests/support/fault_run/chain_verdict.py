@@ -1,4 +1,4 @@
-"""Checks the history of `fault_run.chain`. Pure."""
+"""Checks the history of `fault_run.chain`. No I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _ADDING = ("link", "link alone")
 
 
 def problems(history: Sequence[Line], rows: Sequence[Any], seats: Mapping[int, str]) -> Iterator[str]:
-    """Yield what a correct database could not have done. `rows` and `seats` are those of LINKS and SEATS at the end."""
+    """Yield the anomalies in the history. `rows` and `seats` are the final results of LINKS and SEATS."""
     links = [dict(zip(COLUMNS, row, strict=True)) for row in rows]
     stored = {link["token"]: link for link in links}
     lines = [line for line in history if line["kind"].startswith("link")]
@@ -52,7 +52,7 @@ def _own_problems(line: Line, stored: Mapping[str, Line]) -> Iterator[str]:
 
 
 def _stale_reads(lines: Sequence[Line], stored: Mapping[str, Line]) -> Iterator[str]:
-    """A link is known once it was acknowledged, and also once a transaction has read it."""
+    """Find stale reads. A link is known once it has been acknowledged, or once a transaction has read it."""
     reads = [(line["ended"], line["read"][0]) for line in lines if "read" in line]
     added = [line for line in lines if line["outcome"] == "done" and line["token"] in stored]
     known = sorted(reads + [(line["ended"], stored[line["token"]]["position"]) for line in added])

@@ -1,10 +1,14 @@
-"""Clients of a fault run, in a process of their own: `python -m fault_run.client NAME SEED KIND=COUNT…`.
+"""The client process of a fault run: `python -m fault_run.client NAME SEED KIND=COUNT…`.
 
-Each client is a task with a connection of its own and asks one thing after another: first it writes down what it is
-going to ask (`invoke`), then what came of it (`result`), as lines of JSON on stdout. Times are CLOCK_MONOTONIC, which
-all processes of a machine share. Lines on stdin are JSON, and the last one counts: `map` is controller id -> IP,
-`certificates` a folder of certificates to show ("": none). The end of stdin lets every client finish what it asked and
-ends the program. KIND is a key of KINDS, `dbapi`, `thread`, `task`, or `last`, which reads everything once.
+Each client is a task with its own connection, and performs one operation at a time. It prints a JSON line before each
+operation (`invoke`) and another with the outcome (`result`). Times are from CLOCK_MONOTONIC, which all processes on a
+machine share.
+
+Each line on stdin is JSON and replaces the previous one. `map` maps controller ids to IP addresses, and `certificates`
+is the directory of the certificates to present, or "" for none. When stdin is closed, every client finishes its current
+operation and the program exits.
+
+KIND is a key of KINDS, `dbapi`, `thread`, `task`, or `last`, which reads everything once.
 """
 
 from __future__ import annotations
@@ -32,7 +36,7 @@ from dbaccessor.network.tls import tls_contexts
 from demo import history
 from fault_run import dbapi_writes
 
-_OP_SECONDS = 5.0  # Longer than most pauses: a question that waited in a stopped leader must count.
+_OP_SECONDS = 5.0  # Longer than most pauses, so that an operation that waited on a paused leader still counts.
 _PAUSE_SECONDS = 0.15
 _LAST_SECONDS = 60.0
 
@@ -63,7 +67,7 @@ _READ_ACCOUNTS = "SELECT id, balance FROM account ORDER BY id"
 
 
 class Client:
-    """One client: a name, dice, and a database to ask; `to` makes a handle to a database by its name."""
+    """One client, with a name, a random generator and a database. `to` returns a database handle by name."""
 
     database_name = ""
 
@@ -75,7 +79,7 @@ class Client:
         self._asked = 0
 
     async def run(self) -> None:
-        """Ask until told to stop."""
+        """Perform operations until told to stop."""
         await self._make_tables()
         while not self._stop.is_set():
             await self.ask()
@@ -83,7 +87,7 @@ class Client:
         self.database.close()
 
     async def rest(self) -> None:
-        """Pause between two questions, less when told to stop."""
+        """Pause between two operations, returning early if told to stop."""
         await self._rest(self.rng.uniform(0.2, 1.8) * _PAUSE_SECONDS)
 
     async def _rest(self, seconds: float) -> None:
@@ -94,11 +98,11 @@ class Client:
             pass
 
     async def ask(self) -> None:
-        """Ask one thing."""
+        """Perform one operation."""
         raise NotImplementedError
 
     async def record(self, op: str, question: Callable[[], Awaitable[dict[str, Any]]], **facts: Any) -> None:
-        """Write down the question, ask it, and write down what came of it; `question` returns what it learnt."""
+        """Record the invocation, run `question`, and record the outcome with the values that `question` returns."""
         self._asked += 1
         record_event("invoke", client=self.name, id=self._asked, op=op, sent=time.monotonic(), **facts)
         learnt: dict[str, Any] = {}
@@ -129,13 +133,14 @@ class Client:
                 await self.database.run(make, deadline_seconds=_OP_SECONDS)
                 return
             except errors.DbAccessorError:
-                await self.rest()  # Indefinite is as good as either: every statement may be repeated.
+                await self.rest()  # Retry even after Indefinite, because every statement is idempotent.
 
 
 class Append(Client):
-    """Appends numbered rows. The ticket is the row's place in the one order that all writers share.
+    """Appends numbered rows. The ticket is the row's position in the total order of all writes.
 
-    Two leaders that both acknowledge would give one ticket twice; a leader that lost rows gives an old one again.
+    If two leaders both acknowledged writes, they would issue the same ticket twice. A leader that had lost rows would
+    reissue an old ticket.
     """
 
     database_name = "entries"
@@ -145,7 +150,7 @@ class Append(Client):
         self._number = 0
 
     async def ask(self) -> None:
-        self._number += 1  # Never used again, whatever comes of it.
+        self._number += 1  # Never reused, whatever the outcome.
         mine = (self.name, self._number)
 
         async def append(tx: Transaction) -> dict[str, Any]:
@@ -159,9 +164,10 @@ class Append(Client):
 
 
 class DbApi(Append):
-    """Appends through DB-API, on a thread.
+    """Appends through the DB-API, on a thread.
 
-    Few transactions are large. A restarted node replays them all, and would otherwise miss the limits of the run.
+    Only a few transactions are large, because a restarted node replays them all and would otherwise exceed the run's
+    time limits.
     """
 
     def __init__(self, *arguments: Any, client: blocking.Client) -> None:
@@ -193,7 +199,7 @@ class DbApi(Append):
 
 
 class InStep(Append):
-    """Asks at the same moments as the others of its kind, so that their statements share a commit."""
+    """Runs in lockstep with the other clients of its kind, so that their statements share a commit."""
 
     async def rest(self) -> None:
         await self._rest(-time.monotonic() % (4 * _PAUSE_SECONDS))
@@ -217,7 +223,7 @@ class Task(InStep):
 
 
 class Count(Client):
-    """Reads how many rows there are, and the last ticket."""
+    """Reads the row count and the last ticket."""
 
     database_name = "entries"
 
@@ -230,7 +236,7 @@ class Count(Client):
 
 
 class Register(Client):
-    """Reads and writes a few registers. Every value is written once, so a read names the write it saw."""
+    """Reads and writes a few registers. Every written value is unique, so a read identifies the write that it saw."""
 
     database_name = "registers"
 
@@ -274,7 +280,10 @@ class Register(Client):
         await self.record("write", lambda: self.write(write), key=key, value=value)
 
     async def _swap(self, key: str) -> None:
-        """Set a new value if the one last seen is still there. A swap that changes no row is a read of the other."""
+        """Compare and swap against the last value seen.
+
+        A swap that changes no row counts as a read of the current value.
+        """
         expected, value = self._seen.get(key), self._value()
         if expected is None:
             await self._read(key)
@@ -294,7 +303,7 @@ class Register(Client):
 
 
 class Late(Register):
-    """Reads seldom. It asks a leader that was stopped meanwhile, long after another one has written."""
+    """Reads rarely, so that it can hit a leader that was paused, long after another leader has written."""
 
     async def ask(self) -> None:
         await self._read(self.rng.choice(KEYS))
@@ -304,7 +313,7 @@ class Late(Register):
 
 
 class Bank(Client):
-    """Moves money between accounts, and reads all of them; their sum never changes."""
+    """Transfers money between accounts and reads all balances. The total never changes."""
 
     database_name = "bank"
 
@@ -318,7 +327,7 @@ class Bank(Client):
         if self.rng.random() < 0.5:
             return {"balances": [balance for _, balance in await self.read(_READ_ACCOUNTS)]}
 
-        # One account at a time: only a transaction shows all of one moment.
+        # Read one account at a time, so that only the transaction can make the result consistent.
         async def one_by_one(tx: Transaction) -> list[Any]:
             each = [await tx.query("SELECT balance FROM account WHERE id = ?", (i,)) for i in range(ACCOUNTS)]
             return [found.rows[0][0] for found in each]
@@ -350,7 +359,7 @@ class Bank(Client):
 
 
 class Frozen(Bank):
-    """Its whole process is stopped for a while in the middle of a transfer, when it has the write lock."""
+    """Suspends its whole process for a while in the middle of a transfer, while it holds the write lock."""
 
     async def ask(self) -> None:
         self._freezes = True
@@ -359,7 +368,7 @@ class Frozen(Bank):
 
     def _halfway(self) -> None:
         if self._freezes:
-            self._freezes = False  # The next attempt at this transfer goes through.
+            self._freezes = False  # Let the next attempt at this transfer complete.
             record_event("fault", name="freeze in a transaction", victim=self.name, at=time.monotonic())
             with subprocess.Popen(["sh", "-c", f"sleep {self.rng.uniform(0.5, 2.5):.1f}; kill -CONT {os.getpid()}"]):
                 os.kill(os.getpid(), signal.SIGSTOP)
@@ -377,13 +386,13 @@ KINDS: dict[str, type[Client]] = {
 
 
 async def read_everything(to: Callable[[str], Database]) -> None:
-    """Write down what there is at the end. Raises DbAccessorError when it cannot be read in time."""
+    """Record the final state. Raises DbAccessorError if it cannot be read in time."""
     found = {}
     queries = {"entries": _READ_ENTRIES, "registers": _READ_REGISTERS, "bank": _READ_ACCOUNTS}
     for name, sql in {**queries, "transfers": _READ_TRANSFERS}.items():
         database = to(name if name in queries else "bank")
 
-        # A write first: whoever answers then leads, and has everything.
+        # Write first, which proves that the responding node is the leader and has all the data.
         async def poll(tx: Transaction, sql: str = sql) -> list[tuple[Any, ...]]:
             await tx.execute("CREATE TABLE IF NOT EXISTS looked (at REAL NOT NULL)")
             await tx.execute("INSERT INTO looked (at) VALUES (?)", (time.monotonic(),))
@@ -406,7 +415,7 @@ def record_event(event: str, **facts: Any) -> None:
 
 
 class _Failovers(logging.Handler):
-    """Writes down what the client did for each transaction that was lost."""
+    """Records how the client handled each lost transaction."""
 
     def emit(self, record: logging.LogRecord) -> None:
         record_event("failover", what=record.getMessage().partition(":")[0], reason=record.getMessage())
@@ -421,7 +430,7 @@ async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(commands), sys.stdin)
     told: dict[str, Any] = json.loads(await commands.readline())
     stop = asyncio.Event()
-    # Without certificates nothing is under TLS, and that does not change in a run.
+    # TLS is used only if there are certificates, and that never changes during a run.
     keyring = tls_contexts.Keyring(Path(told["certificates"])) if told["certificates"] else None
 
     async def listen() -> None:
@@ -437,7 +446,7 @@ async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
     def outside(database: str) -> Database:
         return Database(connector, database)
 
-    # A connector belongs to one event loop, and DB-API has its own.
+    # A connector belongs to one event loop, and the DB-API has its own loop.
     for_threads = blocking.Client(OutsideConnector(lambda: told["map"], keyring=keyring))
     for_tasks = functools.cache(outside)
     kinds = {

@@ -1,4 +1,4 @@
-"""The processes that ask, as seen from the test: started, told where the controllers are, ended, and read."""
+"""Manages a fault run's client processes: starts them, sends them addresses, stops them and reads their history."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from system import preloaded
 ROOT = Path(__file__).parents[3]
 PATHS = (ROOT / "tools", ROOT / "lib", ROOT / "tests" / "support")
 
-# Enough to overlap, few enough not to be the load that the run is about.
+# Enough clients for operations to overlap, but too few to turn the run into a load test.
 DEFAULT = {
     "one": ("append=2", "count=1", "register=1"),
     "two": ("register=1", "late=2", "bank=1"),
@@ -31,9 +31,10 @@ OPS = {"append", "count", "read", "write", "transfer", "balances"}
 
 
 class Clients:
-    """A context manager. `inside` turns a command line into one that runs where the controllers can be reached.
+    """A context manager for the client processes.
 
-    Without it, the clients run here, as forks of a process that has done their imports.
+    `inside` wraps a command line so that it runs where the controllers are reachable. Without it, the clients run
+    locally, as forks of a process that has already done their imports.
     """
 
     def __init__(self, folder: Path, seed: int, inside: Any = None) -> None:
@@ -77,8 +78,10 @@ class Clients:
         return subprocess.Popen(line, stdin=subprocess.PIPE, stdout=out, stderr=log, cwd=ROOT, text=True)
 
     def until_asking(self, timeout_seconds: float = 180) -> None:
-        """Wait until each kind of question that is put from now on is answered: faults meet clients in full flow, and
-        what was broken works again."""
+        """Wait until a new operation of each kind succeeds.
+
+        This ensures that faults hit busy clients, and that the cluster has recovered from earlier faults.
+        """
         now = time.monotonic()
         deadline, wanted = now + timeout_seconds, OPS | ({"dbapi"} & self._processes.keys())
         while True:
@@ -89,10 +92,10 @@ class Clients:
             if asked >= wanted:
                 return
             assert time.monotonic() < deadline, f"no client has completed {sorted(wanted - asked)} yet"
-            time.sleep(0.3)  # All that was written down is read again each time.
+            time.sleep(0.3)  # Each poll rereads the whole history.
 
     def introduce(self, addresses: Mapping[str, str], *, certificates: str = "") -> None:
-        """Tell everybody where the controllers are now."""
+        """Send the controllers' current addresses to all clients."""
         told = {"map": dict(addresses), "certificates": certificates}
         if told == self._told:
             return
@@ -101,7 +104,7 @@ class Clients:
             self._say(process)
 
     def finish(self, timeout_seconds: float = 30) -> None:
-        """Let every client end what it asked. Fails if one died on its way."""
+        """Let every client finish its current operation. Fails if one has died."""
         for process in self._processes.values():
             assert process.stdin is not None
             process.stdin.close()
@@ -111,17 +114,17 @@ class Clients:
         self._processes.clear()
 
     def read_everything(self, addresses: Mapping[str, str], *, certificates: str = "") -> None:
-        """Write what there is into the history."""
+        """Record the final state in the history."""
         self.start(addresses, {"last": ("last=1",)}, certificates=certificates)
         process = self._processes["last"]
         process.wait(timeout=90)
         self.finish()
 
     def events(self) -> list[dict[str, Any]]:
-        """Return what everybody wrote down so far."""
+        """Return the events that all clients have recorded so far."""
         return [e for path in sorted(self._folder.glob("*.jsonl")) for e in history.parse(path.read_bytes())]
 
     def _say(self, process: subprocess.Popen[str] | preloaded.Process) -> None:
         assert process.stdin is not None
-        with contextlib.suppress(OSError):  # It died; finish() says so.
+        with contextlib.suppress(OSError):  # The process died, which finish() reports.
             print(json.dumps(self._told), file=process.stdin, flush=True)

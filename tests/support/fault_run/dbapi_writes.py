@@ -1,4 +1,4 @@
-"""What a fault run's client writes through DB-API: the statements that a bare node loses, or dies of."""
+"""The DB-API writes of a fault run's client: statements that would be lost by a bare node, or would crash it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _BALLAST = "INSERT INTO ballast VALUES (:writer, randomblob(3000000))"
 
 
 class Writer:
-    """Each method appends one row to `entry`, and returns its ticket. They block, and raise `dbaccessor.errors`."""
+    """Each method appends one row to `entry` and returns its ticket. Methods block, and raise `dbaccessor.errors`."""
 
     def __init__(self, client: Client, database: str, seconds: float) -> None:
         self._client, self._database = client, database
@@ -26,7 +26,7 @@ class Writer:
         self._db = dbapi.Connection(session, autocommit=True)
 
     def register(self) -> None:
-        """Put the database into the cluster's list: DB-API opens no other."""
+        """Add the database to the cluster's list, because the DB-API only opens listed databases."""
         self._client.call(lambda: self._client.databases.create(self._database))
 
     def close(self) -> None:
@@ -46,7 +46,10 @@ class Writer:
             return self._db.execute(APPEND_RETURNING, row).scalar()
 
     def slowly(self, row: dict[str, object]) -> int:
-        """Compute the ticket here, so that a replay without the comparison gives one twice. Faults hit the pause."""
+        """Compute the ticket in the client, so that an unverified replay would duplicate it.
+
+        Faults hit during the pause.
+        """
         with _untranslated(), self._db.transaction():
             ticket = self._db.execute("SELECT coalesce(max(ticket), 0) FROM entry").scalar() + 1
             time.sleep(0.1)
@@ -54,7 +57,7 @@ class Writer:
         return ticket
 
     def after_rollback(self, row: dict[str, object]) -> int:
-        """Commit the row after a constraint error has taken several MB back, and a row that must never appear."""
+        """Commit the row after a constraint error has rolled back several MB and a row that must never appear."""
         with _untranslated(), self._db.transaction():
             self._db.execute("DELETE FROM ballast WHERE writer = :writer", row)
             ticket = self._db.execute(APPEND_RETURNING, row).scalar()
@@ -65,7 +68,7 @@ class Writer:
         return ticket
 
     def with_ballast(self, row: dict[str, object]) -> int:
-        """Commit the row with several MB, and go on after a constraint error without a savepoint."""
+        """Commit the row with several MB of data, continuing after a constraint error without a savepoint."""
         with _untranslated(), self._db.transaction():
             self._db.execute("DELETE FROM ballast WHERE writer = :writer", row)
             self._db.execute(_BALLAST, row)
@@ -76,7 +79,7 @@ class Writer:
 
 @contextlib.contextmanager
 def _untranslated():
-    """Go by the exception's class, as a program does: only CommitInDoubt leaves the outcome open."""
+    """Classify errors by exception class, as a program would: only CommitInDoubt leaves the outcome unknown."""
     try:
         yield
     except dbapi.CommitInDoubt as error:

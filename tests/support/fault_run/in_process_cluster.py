@@ -1,4 +1,4 @@
-"""The processes of members that write their own configuration (in_process_member.py), as their operator sees them."""
+"""Operates member processes that write their own configuration (see in_process_member.py)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ _WAIT_SECONDS = 90
 
 @dataclass
 class Machine:
-    """One machine, and what its start script says. `members` and `departed` replace the cluster's lists if set."""
+    """One machine and the settings in its start script.
+
+    If set, `members` and `departed` override the cluster's lists.
+    """
 
     directory: Path
     uses_accessor: bool
@@ -35,9 +38,10 @@ class Machine:
 
 
 class MixedModeCluster:
-    """Members by id, at 127.<block>.<by process>.<10 + id>. A context manager that ends what it started.
+    """Members by id, at 127.<block>.<by process>.<10 + id>. A context manager that stops whatever it started.
 
-    `secret` is the authority's file, None without TLS. `crashes` lists the processes that a signal of their own ended.
+    `secret` is the CA's file, or None without TLS. `crashes` lists the processes that died from a signal that the test
+    did not send.
     """
 
     def __init__(self, root: Path, block: int, secret: Path | None) -> None:
@@ -63,13 +67,13 @@ class MixedModeCluster:
         return {member: self.address(member) for member in self.listed}
 
     def add(self, members: Iterable[str], *, uses_accessor: Callable[[str], bool] = lambda _: False) -> None:
-        """List new machines. This neither starts them nor tells the others."""
+        """Add new machines to the list, without starting them or notifying the others."""
         for member in members:
             self.machines[member] = Machine(self.root / member, uses_accessor(member))
             self.listed.append(member)
 
     def publish(self, *members: str) -> None:
-        """Give these members their present arguments. A running member follows them."""
+        """Write these members' current arguments. A running member picks up the change."""
         for member in members:
             machine = self.machines[member]
             arguments = {
@@ -83,7 +87,7 @@ class MixedModeCluster:
             files.replace(self.root / f"{member}.json", json.dumps(told).encode())
 
     def start(self, *members: str) -> None:
-        """Start those of these members that do not run."""
+        """Start any of these members that are not running."""
         for member in members:
             if self.runs(member):
                 continue
@@ -116,7 +120,7 @@ class MixedModeCluster:
             machine.process = None
 
     def stop(self, member: str) -> None:
-        """Stop a member in order, or else kill it, as systemd does."""
+        """Stop a member cleanly, falling back to a kill as systemd does."""
         if (process := self.machines[member].process) is not None:
             process.terminate()
             self.signal(member, signal.SIGCONT)
@@ -127,7 +131,7 @@ class MixedModeCluster:
         self.kill(member)
 
     def status(self, member: str) -> dict[str, Any]:
-        """Return the member's status document, {} if it gives none."""
+        """Return the member's status document, or {} if it does not respond."""
         try:
             return dict(json.loads(status_socket.ask(self.machines[member].directory)))
         except (OSError, ValueError):
@@ -137,7 +141,7 @@ class MixedModeCluster:
         return self.status(member).get("cluster") or {}
 
     def is_whole(self) -> bool:
-        """Return whether the listed members serve one healthy cluster, which has exactly their present nodes."""
+        """Return whether the listed members form one healthy cluster that consists of exactly their current nodes."""
         statuses = [self.status(member) for member in self.listed]
         if not all(s.get("state") == "serving" and s["cluster"]["health"] == "healthy" for s in statuses):
             return False
@@ -150,7 +154,7 @@ class MixedModeCluster:
         )
 
     def wait(self, fact: Callable[[], object], what: str) -> float:
-        """Poll until the fact is true, and return the seconds that took. Fails with each member's status."""
+        """Poll until the condition is true, and return the elapsed seconds. A failure shows every status."""
         started = time.monotonic()
         while time.monotonic() - started < _WAIT_SECONDS:
             if fact():

@@ -1,7 +1,7 @@
-"""A member that writes its own configuration: `python -m fault_run.in_process_member FILE`. SIGTERM stops it in order.
+"""A member that writes its own configuration: `python -m fault_run.in_process_member FILE`. SIGTERM stops it cleanly.
 
-FILE has the arguments of `dbaccessor.connect` as JSON, and the member follows its changes. With the key "accessor", the
-member uses `ownconf.write` and `DbAccessor` instead, and leaves the cluster once the key "leave" is true.
+FILE contains the arguments of `dbaccessor.connect` as JSON, and the member picks up changes to it. If it has the key
+"accessor", the member uses `ownconf.write` and `DbAccessor` instead, and leaves the cluster once "leave" is true.
 """
 
 from __future__ import annotations

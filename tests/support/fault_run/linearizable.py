@@ -1,9 +1,11 @@
-"""Is the history of one register linearizable? Pure: operations in, what is wrong with them out.
+"""Checks whether the history of one register is linearizable. No I/O.
 
-Every written value is unique, so a read names the write it saw. That decides what became of an indefinite write: if
-its value was seen it happened, before whoever saw it first was answered; if nobody saw it, it may be taken as never
-done, because nothing that is checked here depends on it. What is left has an end, and the search of Wing and Gong,
-with Lowe's memory of what was tried, is quick: it only branches over operations that overlap.
+Every written value is unique, so a read identifies the write that it saw. That resolves indefinite writes. If the value
+was seen, the write happened before its first reader got a response. If it was never seen, the write can be treated as
+never having happened, because nothing that is checked here depends on it.
+
+Every remaining operation has an end time, so the Wing and Gong search, with Lowe's memoization, is fast: it only
+branches on operations that overlap.
 """
 
 from __future__ import annotations
@@ -22,8 +24,8 @@ NEVER = math.inf
 class Op:
     """One operation on one register.
 
-    A read has the `value` it saw (None: the register was never written). A write sets `value`; a swap does so if it
-    finds `expected`, and a swap that found another value is written down as a read of that one.
+    A read has the `value` that it saw, which is None if the register was never written. A write sets `value`. A swap
+    does so only if it finds `expected`, and is otherwise recorded as a read of the value that it found.
     """
 
     kind: Literal["read", "write", "swap"]
@@ -40,7 +42,7 @@ class Op:
 
 
 def problem(ops: Iterable[Op]) -> str | None:
-    """Return why no order of these operations explains what was seen, or None when there is one."""
+    """Explain why no ordering of these operations matches the results, or return None if one does."""
     history = [op for op in ops if op.outcome == "acknowledged" or op.kind != "read"]
     written = [op.value for op in history if op.kind != "read"]
     if len(set(written)) != len(written):
@@ -50,7 +52,7 @@ def problem(ops: Iterable[Op]) -> str | None:
 
 
 def _settle(history: Sequence[Op]) -> tuple[list[Op], str | None]:
-    """Leave what surely happened, each with an end; or say what was seen that cannot be."""
+    """Return the operations that certainly happened, each with an end time, or describe an impossible observation."""
     writes = {op.value: op for op in history if op.kind != "read"}
     certain = [op for op in history if op.outcome == "acknowledged"]
     first_seen: dict[str, Op] = {}
@@ -72,7 +74,7 @@ def _settle(history: Sequence[Op]) -> tuple[list[Op], str | None]:
             continue
         first_seen[seen] = op
         if write.outcome == "indefinite":
-            # It happened, and before this answer. What it saw itself was there by then, too.
+            # The write happened before this response, and so did the write whose value it saw.
             todo.append(replace(write, outcome="acknowledged", done=op.done))
     for value, seer in first_seen.items():
         if writes[value].outcome == "indefinite":
@@ -81,13 +83,13 @@ def _settle(history: Sequence[Op]) -> tuple[list[Op], str | None]:
 
 
 class _Event:
-    """The beginning or the end of an operation, in a list that operations can be taken out of and put back."""
+    """The start or end of an operation, in a linked list that supports removing and restoring operations."""
 
     __slots__ = ("after", "before", "end", "number")
 
     def __init__(self, number: int, end: _Event | None) -> None:
         self.number = number
-        self.end = end  # None: this is an end itself.
+        self.end = end  # None if this event is itself an end.
         self.before: _Event | None = None
         self.after: _Event | None = None
 
@@ -107,7 +109,7 @@ class _Event:
 
 
 def _timeline(ops: Sequence[Op]) -> _Event:
-    """Return the head of the list of all events. Of two at one moment the beginning comes first: they overlap."""
+    """Return the head of the event list. On a tie, starts come before ends, so that the operations overlap."""
     moments: list[tuple[float, int, int, _Event]] = []
     for number, op in enumerate(ops):
         end = _Event(number, None)
@@ -121,7 +123,7 @@ def _timeline(ops: Sequence[Op]) -> _Event:
 
 
 def _search(ops: Sequence[Op]) -> str | None:
-    """Try orders that respect real time until one explains every answer; return where the longest one got stuck."""
+    """Search for an order that respects real time and explains every result. Return where the longest one got stuck."""
     head = _timeline(ops)
     state: str | None = None
     taken = 0
@@ -144,7 +146,7 @@ def _search(ops: Sequence[Op]) -> str | None:
             else:
                 event = event.after
             continue
-        # The end of an operation that has no place in the order yet: the last choice was wrong.
+        # This is the end of an operation that has not been placed yet, so backtrack.
         if len(path) > deepest:
             deepest = len(path)
             last = f"; the last in order is {ops[path[-1][0].number]}" if path else ""
@@ -162,7 +164,7 @@ _IMPOSSIBLE = "\0"
 
 
 def _apply(op: Op, state: str | None) -> str | None:
-    """Return the register's value after the operation, _IMPOSSIBLE if its answer does not fit the value before."""
+    """Return the register's value after the operation, or _IMPOSSIBLE if its result contradicts the previous value."""
     if op.kind == "read":
         return state if op.value == state else _IMPOSSIBLE
     if op.kind == "swap" and op.expected != state:

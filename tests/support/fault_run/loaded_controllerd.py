@@ -1,8 +1,9 @@
-"""controllerd with clients of its own inside: `-m fault_run.loaded_controllerd FOLDER SEED ARGUMENTS…`.
+"""controllerd with built-in clients: `-m fault_run.loaded_controllerd FOLDER SEED ARGUMENTS…`.
 
-They ask as the workers of a controller do, through the worker's own database handles: stopped with their node, woken
-with it, and ended with it. What a killed one did not write down counts as indefinite. Each start is a file of its own.
-The clients stop when FOLDER/enough exists. After its clients' last question, each process makes a file `ended-PID`.
+The clients use the worker's own database handles, like a controller's workers, so they are paused, resumed and killed
+along with their node. Any outcome that a killed client did not record counts as indefinite. Each start writes a
+separate file. The clients stop once FOLDER/enough exists, and each process creates an `ended-PID` file after its
+clients' last operation.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ def main() -> int:
     real_run = Worker.run
 
     async def run(self: Worker) -> None:
-        """The worker as it is, and clients beside it for as long as it runs."""
+        """Run the unmodified worker, with clients alongside it for as long as it runs."""
         async with asyncio.TaskGroup() as group:
             clients = group.create_task(ask(self, folder, name, seed))
             try:
@@ -46,7 +47,7 @@ def main() -> int:
 
     Worker.run = run  # type: ignore[method-assign]
     out = os.open(folder / f"{name}.jsonl", os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-    os.dup2(out, 1)  # Where clients write what they saw; controllerd itself says everything on stderr.
+    os.dup2(out, 1)  # The clients write their history to stdout. controllerd itself only uses stderr.
     return daemon.main(sys.argv[3:])
 
 

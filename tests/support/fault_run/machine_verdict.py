@@ -1,6 +1,6 @@
-"""What a cloud logged, and the rows at the end -> what is wrong with the machines. Pure.
+"""Checks a cloud's log against the final machine rows. No I/O.
 
-The log is the truth: it was written by who ran the instances. The rows only say which of them should be there.
+The log is authoritative, because the cloud that ran the instances wrote it. The rows only say which should exist.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from demo.machine_log import Life, askers, doubled, lives
 
 @dataclass(frozen=True)
 class Verdict:
-    """`problems` is empty when every promise was kept. `askers` are those who said anything to the cloud, in order."""
+    """`problems` is empty if all checks passed. `askers` lists the cloud's callers in order."""
 
     problems: tuple[str, ...]
     lives: tuple[Life, ...]
@@ -27,7 +27,7 @@ class Verdict:
 
 
 def judge(log: Sequence[Mapping[str, Any]], wanted: Iterable[str], rows: Sequence[Mapping[str, Any]]) -> Verdict:
-    """`wanted`: the uuids whose adding was acknowledged; `rows`: the machines at the end, as hactl shows them."""
+    """Check a run. `wanted` holds the UUIDs of acknowledged additions, and `rows` the final machines from hactl."""
     all_lives = lives(log)
     by_uuid: dict[str, list[Life]] = {}
     for life in all_lives:

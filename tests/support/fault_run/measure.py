@@ -1,13 +1,14 @@
-"""What faults cost, as numbers: `python -m fault_run.measure [--runs N] [NAME…]` prints one JSON document.
+"""Measures the cost of faults: `python -m fault_run.measure [--runs N] [NAME…]` prints one JSON document.
 
-    planned-stop   ms between two committed writes while the leader is stopped in order
-    scale-to-one   s from the file that names one controller, after two died at once, to the first committed write
-    frozen-peer    ms a write takes, in the median, before one follower is stopped and while it is
-    black-holed-peer   the same with one that is cut off by DROP, on hosts of their own
-    black-holed-leader   ms between two committed writes when the leader is cut off from the others by DROP
-    black-holed-etcd   ms until etcd at its defaults has another leader after the same (`scripts/setup --bench`)
+- planned-stop: ms between two committed writes while the leader is stopped cleanly.
+- scale-to-one: seconds from a configuration with one controller, after two died together, to the first commit.
+- frozen-peer: median ms per write, before and while one follower is paused.
+- black-holed-peer: the same with a follower that is cut off by DROP rules, on separate hosts.
+- black-holed-leader: ms between two committed writes when the leader is cut off from the others by DROP rules.
+- black-holed-etcd: ms until etcd, with default settings, elects a new leader after the same fault (requires
+  `scripts/setup --bench`).
 
-Each number comes from this machine as it is at this moment: the load average stands beside it.
+The figures depend on the machine's current load, so the load average is reported with them.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ _NORMAL_SECONDS = 5.0
 
 
 def planned_stop(folder: Path, runs: int) -> dict[str, Any]:
-    """Stop whoever leads, again and again, under one writer that never rests."""
+    """Repeatedly stop the current leader while one writer writes continuously."""
     gaps = []
     with Cluster(folder, block=64) as cluster:
         cluster.form(3)
@@ -60,7 +61,7 @@ def planned_stop(folder: Path, runs: int) -> dict[str, Any]:
 
 
 def scale_to_one(folder: Path, runs: int) -> dict[str, Any]:
-    """Two of three die at once, and the configuration that names the third is there at that moment."""
+    """Kill two of three controllers together, and immediately publish a configuration that lists only the third."""
     took = []
     for run in range(runs):
         (folder / str(run)).mkdir(parents=True)
@@ -84,7 +85,7 @@ def _lose_two(cluster: Cluster, writer: Writer) -> float:
 
 
 def frozen_peer(folder: Path, runs: int) -> dict[str, Any]:
-    """One follower of three is stopped for longer than any queue needs to fill."""
+    """Pause one follower of three for long enough to fill every queue."""
     with Cluster(folder, block=66) as cluster:
         cluster.form(3)
         return _slowed(
@@ -93,7 +94,7 @@ def frozen_peer(folder: Path, runs: int) -> dict[str, Any]:
 
 
 def _black_hole(name: str, folder: Path, runs: int) -> dict[str, Any]:
-    """One of three is cut off by DROP, in a network of its own."""
+    """Cut one of three controllers off with DROP rules, in a private network."""
     command = ["unshare", "--net", sys.executable, "-m", "fault_run.measure", "--black-hole", str(folder), name]
     done = subprocess.run([*command, "--runs", str(runs)], stdout=subprocess.PIPE, check=True)
     found: dict[str, Any] = json.loads(done.stdout)
@@ -107,7 +108,7 @@ def _cut_off_peer(folder: Path, runs: int) -> dict[str, Any]:
 
 
 def _cut_off_leader(folder: Path, runs: int) -> dict[str, Any]:
-    """The writer is outside of the cut, so it reaches the old leader still, which cannot commit."""
+    """Partition the leader. The writer is outside the cut, so it still reaches the old leader, which cannot commit."""
     gaps = []
     with CutCluster(folder) as cluster:
         cluster.form(3)
@@ -120,7 +121,7 @@ def _cut_off_leader(folder: Path, runs: int) -> dict[str, Any]:
                 cluster.cut(leader, "both")
                 another = (leader + 1) % 3
                 cluster.wait(lambda: cluster.leader(another) not in (None, leader), "another leads")  # noqa: B023
-                # What came just before the cut may be told after it.
+                # A write that committed just before the cut may be acknowledged after it.
                 cluster.wait(lambda: writer.acknowledged(time.monotonic() - 0.05), "the writer goes on")
                 cluster.heal()
                 cluster.wait(lambda: all_are_voters(cluster), "three voters again", 150)
@@ -175,7 +176,7 @@ _IN_A_NETWORK_OF_ITS_OWN = {
 def _slowed(
     cluster: Cluster, runs: int, begin: Callable[[int], object], end: Callable[[int], object]
 ) -> dict[str, Any]:
-    """What a write takes before something happens to one follower, and half of the time into it."""
+    """Measure the write latency before a fault hits one follower, and from halfway through the fault."""
     normal, slowed = [], []
     for _ in range(runs):
         leader = cluster.leader(0)
@@ -205,7 +206,7 @@ MEASURES: dict[str, Callable[[Path, int], dict[str, Any]]] = {
 
 
 def all_are_voters(cluster: Cluster) -> bool:
-    """Whether all three serve and are voters, as each of them sees it."""
+    """Return whether all three controllers are serving and each of them sees three voters."""
     return cluster.serving(0, 1, 2) and all(cluster.role_counts(n) == (3, 0, 0) for n in range(3))
 
 

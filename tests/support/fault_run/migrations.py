@@ -1,7 +1,7 @@
-"""The workload of `fault_run.bank_client` that migrates a table and its views under readers, and its verdict.
+"""The `fault_run.bank_client` workload that migrates a table and its views during reads, and its checker.
 
-Each migration begins a generation with other columns. The column `c7` always has the value 7 and the type ODD, so a row
-shows whether its names, types and values belong together. Its first value is its generation.
+Each migration starts a generation with different columns. Column `c7` always has the value 7 and the type ODD, so a row
+reveals whether its names, types and values belong together. A row's first value is its generation.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from dbaccessor import dbapi
 from dbaccessor.sql.rows import Row
 from fault_run.bank_verdict import Line
 
-# The last two read no table, so SQLite by itself never notices their migration.
+# The last two read no table, so SQLite would never notice their migration on its own.
 QUERIES = (
     "SELECT * FROM shape",
     "SELECT * FROM shape_view",
@@ -28,12 +28,12 @@ _TYPES = ("EVEN", "ODD")
 
 
 def values_of(generation: int) -> range:
-    """Every fifth generation has rows whose header is longer than a word."""
+    """Return a generation's values. In every fifth generation, the row header is longer than one word."""
     return range(generation, generation + (3 if generation % 5 else 20))
 
 
 def script(generation: int) -> list[str]:
-    """Return the statements that lead to this generation. They alter the table, or build it again."""
+    """Return the statements that migrate to this generation, by either altering or rebuilding the table."""
     values = values_of(generation)
     columns = [f"c{n} {_TYPES[n % 2]} DEFAULT {n}" for n in values]
     if len(values) == len(values_of(generation - 1)):
@@ -75,7 +75,7 @@ def facts_of(row: Row, began: float) -> dict[str, object]:
 
 
 def problems(history: Sequence[Line], last_generation: int) -> Iterator[str]:
-    """Yield what a correct database could not have done."""
+    """Yield the anomalies in the history."""
     lines = [line for line in history if "names" in line]
     known = sorted((line["ended"], line["values"][0]) for line in lines)
     newest = [0, *itertools.accumulate((generation for _, generation in known), max)]

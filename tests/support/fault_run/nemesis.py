@@ -1,4 +1,4 @@
-"""A seed -> faults, one after another and one beside another, on whatever cluster is on the stage."""
+"""Injects a seeded sequence of possibly overlapping faults into any cluster that implements `Stage`."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from typing import Protocol
 
 
 class Stage(Protocol):
-    """A cluster under faults. Controllers have names; what is undone is given back as a context manager."""
+    """A cluster under test. Controllers are identified by name, and reversible faults are context managers."""
 
     def controllers(self) -> list[str]:
-        """Return the members by name, without those that are leaving."""
+        """Return the names of the members, excluding those that are leaving."""
         ...
 
     def leader(self) -> str | None:
-        """Return who leads, as far as anybody can be asked."""
+        """Return the current leader, if any member can report it."""
         ...
 
     def tell(self, event: str, **facts: object) -> None:
@@ -27,11 +27,11 @@ class Stage(Protocol):
         ...
 
     def faults(self) -> dict[str, Callable[[random.Random, str], contextlib.AbstractContextManager[None]]]:
-        """Return the faults this stage can make, by name: (dice, victim) -> in force until the block ends."""
+        """Return this stage's faults by name. Each takes (rng, victim), and lasts until its block exits."""
         ...
 
     def changes(self) -> dict[str, Callable[[random.Random, str], None]]:
-        """Return what an operator does here, by name: (dice, victim). It returns when it is done, or was refused."""
+        """Return the operator's changes by name. Each takes (rng, victim), and returns once it is done or rejected."""
         ...
 
 
@@ -39,11 +39,11 @@ class ScalableStage(Stage, Protocol):
     """A stage whose number of controllers can be set."""
 
     def resize(self, rng: random.Random, count: int) -> None:
-        """Begin to add or remove as many as it takes."""
+        """Start adding or removing controllers to reach this size."""
         ...
 
     def until_whole(self, count: int) -> float:
-        """Wait until there are so many, in their roles, all serving; return how long that took."""
+        """Wait until this many controllers are serving in their proper roles. Return the elapsed time."""
         ...
 
 
@@ -51,31 +51,34 @@ class OperatedStage(Stage, Protocol):
     """A stage whose operator changes the members, and makes mistakes."""
 
     def operations(self) -> dict[str, Callable[[random.Random, str], contextlib.AbstractContextManager[None]]]:
-        """Return them by name: (dice, victim) -> in force until the block ends. Each needs a whole cluster."""
+        """Return the operations by name.
+
+        Each takes (rng, victim), lasts until its block exits, and requires a healthy cluster.
+        """
         ...
 
     def mend(self) -> float:
-        """Wait until the cluster is whole; return how long that took."""
+        """Wait until the cluster has fully recovered. Return the elapsed time."""
         ...
 
 
-# How often each is chosen, beside the others that the stage offers.
+# The weight of each fault, relative to the others that the stage offers.
 _WEIGHTS = {"kill": 3, "pause": 3, "restart": 2, "power cut": 1, "kill two": 1, "pause two": 1}
 _CHANGE_CHANCE = 0.25
 _BESIDE_CHANCE = 0.7
 _TOGETHER_CHANCE = 0.35
-# How long a mistake stays undisturbed. A member waits for 2.5 s of silence before it goes on alone.
+# How long a mistake is left in place. A member waits for 2.5 s of silence before it continues alone.
 _MISTAKE_SECONDS = (4.0, 7.0)
 
 
 def inject_faults(stage: Stage, seed: int, seconds: float) -> None:
-    """Let faults happen for `seconds`; what began is undone when this returns."""
+    """Inject faults for `seconds`. All of them have been undone when this returns."""
     rng = random.Random(seed)
     end = time.monotonic() + seconds
     with ThreadPoolExecutor(1) as operator:
         while time.monotonic() < end:
             if stage.changes() and rng.random() < _CHANGE_CHANCE:
-                # An operator's work and a fault, side by side.
+                # Run an operator's change and a fault concurrently.
                 name, victim = rng.choice(sorted(stage.changes())), _victim(stage, rng)
                 change = operator.submit(_change, stage, name, random.Random(rng.random()), victim)
                 while not change.done() and time.monotonic() < end and rng.random() < _BESIDE_CHANCE:
@@ -87,9 +90,10 @@ def inject_faults(stage: Stage, seed: int, seconds: float) -> None:
 
 
 def operate_under_faults(stage: OperatedStage, seed: int, seconds: float, names: Sequence[str] = ()) -> Counter[str]:
-    """Carry out operations for `seconds`, in rounds that have each of `names` once (default: all). Count them.
+    """Run operations for `seconds` and count them. Each round runs each of `names` (by default, all) once.
 
-    Operations never overlap, because two lost disks may lose writes. Faults overlap with each, and with its undoing.
+    Operations never overlap, because losing two disks can lose writes. Faults overlap with each operation and with its
+    reversal.
     """
     rng, done = random.Random(seed), Counter[str]()
     end, names = time.monotonic() + seconds, names or sorted(stage.operations())
@@ -117,7 +121,7 @@ _ALONE = ("kill", "pause", "power cut")
 
 
 def faults_by_size(seed: int) -> list[str]:
-    """Return the fault for each of SIZES, each kind once, by the seed; at the ends one that a lone unit can have."""
+    """Return a seeded, distinct fault for each of SIZES. The first and last are ones that apply to a single unit."""
     rng = random.Random(seed)
     first, last = rng.sample(_ALONE, 2)
     between = [name for name in _EVERY if name not in (first, last)]
@@ -125,7 +129,7 @@ def faults_by_size(seed: int) -> list[str]:
 
 
 def scale_under_faults(stage: ScalableStage, seed: int) -> None:
-    """Scale through SIZES with one fault at each size, while the change of size is under way or just done."""
+    """Scale through SIZES with one fault at each size, during or just after the resize."""
     rng = random.Random(seed)
     for count, name in zip(SIZES, faults_by_size(seed), strict=True):
         stage.resize(rng, count)
@@ -158,7 +162,7 @@ def _fault(stage: Stage, rng: random.Random) -> None:
 
 
 def _victim(stage: Stage, rng: random.Random) -> str:
-    """Whoever leads, every other time: the one whose loss is felt most."""
+    """Choose a victim. Half of the time it is the leader, whose loss has the greatest effect."""
     names = stage.controllers()
     other = rng.choice(names)
     leader = stage.leader() if rng.random() < 0.5 else None

@@ -1,7 +1,8 @@
-"""Members of `dbaccessor serve`, each on a disk that can fail, and the scenes in which they use their disks.
+"""`dbaccessor serve` members on disks that can fail, and the scenarios that exercise those disks.
 
-A scene calls `Members.reach` with its victim just before the disk calls that it is about. `Members.play` begins the
-fault there. Afterwards it repairs the disk, and checks that the victim has recovered by itself, with every row.
+A scenario calls `Members.reach` with its victim just before the disk calls under test, and `Members.play` starts the
+fault at that point. Afterwards it repairs the disk, and checks that the victim has recovered automatically with every
+row.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ _FILLER_BYTES = 400_000
 
 
 class Members:
-    """A context manager that starts the members, waits until they are healthy, and ends them."""
+    """A context manager that starts the members, waits until they are healthy, and stops them on exit."""
 
     def __init__(self, root: Path, library: Path, count: int = 3) -> None:
         self.numbers = range(count)
         self.disks = [FaultyDisk(library, root / str(n)) for n in self.numbers]
         self.acknowledged: set[int] = set()
         self._root = root
-        first = 10 + next(_CLUSTERS) % 80 * 3  # A client remembers which cluster it has met at an address.
+        first = 10 + next(_CLUSTERS) % 80 * 3  # Clients remember which cluster they saw at an address.
         self._addresses = [f"127.83.{os.getpid() % 250}.{first + n}" for n in self.numbers]
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._values = itertools.count()
@@ -153,7 +154,7 @@ class Members:
 
     @contextlib.contextmanager
     def impatient(self) -> Iterator[None]:
-        """Let `write` give up after two seconds."""
+        """Make `write` give up after two seconds."""
         patient = self._db
         with contextlib.closing(self.connect(seconds=2)) as self._db:
             yield
@@ -174,14 +175,14 @@ class Members:
         self._on_reach(self.disks[victim])
 
     def trace(self, scene: Callable[[Members], None]) -> collections.Counter[str]:
-        """Play the scene on good disks, and return the victim's calls."""
+        """Run the scenario on healthy disks, and return the victim's disk calls."""
         self._on_reach = FaultyDisk.begin_trace
         scene(self)
         self.check()
         return self.disks[self.victim].end_trace()
 
     def play(self, scene: Callable[[Members], None], fault: Fault, *, stops: bool = False) -> bool:
-        """Play the scene with the fault, and return whether it has hit. `stops`: the victim is stopped meanwhile."""
+        """Run the scenario with the fault, and return whether the fault fired. `stops` stops the victim meanwhile."""
 
         def begin(disk: FaultyDisk) -> None:
             disk.begin(fault)
@@ -189,7 +190,7 @@ class Members:
 
         self._on_reach = begin
         scene(self)
-        ends = time.monotonic() + fault.delay_ms / 1000  # A scene may end at the first call that is delayed.
+        ends = time.monotonic() + fault.delay_ms / 1000  # A scenario may end at the first delayed call.
         self.wait(lambda: time.monotonic() >= ends or not self.write(0), "the delay has passed")
         self._supervise()
         self._is_stop_due = False
@@ -209,15 +210,16 @@ class Members:
         self._is_starting = False
         for n in self.numbers:
             assert not (self.directory(n) / "aside").exists(), self.log(n)[-5000:]
-        if len(self.numbers) > 1:  # The replica is built from the member's own log. A single member keeps none.
+        if len(self.numbers) > 1:  # Replicas are built from the member's own log. A single member has none.
             self.wait(lambda: self.status(self.victim).get("local-reads", {}).get("on"), "the victim has its replica")
         with contextlib.closing(dbaccessor.connect(self.directory(self.victim), autocommit=True)) as local:
             assert self.acknowledged <= {n for (n,) in local.execute("SELECT n FROM t")} == self.rows()
 
     def _supervise(self) -> None:
-        """Fail if a member has ended. Stop the victim if that is due."""
+        """Fail if a member has exited. Stop the victim if that is due."""
         for n, process in list(self._processes.items()):
-            # A process that cannot write its first files says so, and leaves the next attempt to its supervisor.
+            # A process that cannot write its first files reports the error and exits, leaving the retry to its
+            # supervisor.
             if process.poll() == 1 and n == self.victim and self._is_starting and self.is_hit:
                 assert "Traceback" not in self.log(n), self.log(n)[-5000:]
                 self._is_starting = False
@@ -259,7 +261,7 @@ def voting(members: Members) -> None:
 
 
 def truncating(members: Members, before: Callable[[int], None] = lambda _: None) -> None:
-    """A former leader cuts an entry off its log, which no other member has got."""
+    """A former leader truncates a log entry that no other member received."""
     victim = members.leader()
     before(victim)
     others = members.others(victim)
@@ -279,7 +281,7 @@ def truncating(members: Members, before: Callable[[int], None] = lambda _: None)
 
 
 def installing(members: Members) -> None:
-    """A follower starts after a kill, and gets a snapshot, because the leader's log no longer reaches back to it."""
+    """A killed follower restarts and receives a snapshot, because the leader has compacted the entries it needs."""
     victim = members.others(members.leader())[0]
     members.kill(victim)
     index = members.last_index(victim)
@@ -292,7 +294,7 @@ def installing(members: Members) -> None:
     members.reach(victim, is_starting=True)
     members.start(victim)
 
-    # Now and then no snapshot comes, because a message with the missing entries still waits in the leader's queue.
+    # Sometimes no snapshot is sent, because a message with the missing entries is still in the leader's queue.
     def has_caught_up() -> bool:
         return members.last_index(victim) > max(last, members.listing(victim).snapshot[1])
 

@@ -1,4 +1,4 @@
-"""The stage for an operator's mistakes: members without a charm, whose start scripts say where their data is."""
+"""The stage for operator mistakes: members without a charm, whose start scripts specify their data directories."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class MixedModeStage:
         self.mend()
 
     def start_clients(self) -> None:
-        """Start the clients, and return when each kind has an answer."""
+        """Start the clients, and wait until each kind has had a response."""
         self._clients.start(self.cluster.addresses(), WITH_DBAPI, certificates=self._certificates)
         self._clients.until_asking()
 
@@ -59,7 +59,7 @@ class MixedModeStage:
         self._clients.read_everything(self.cluster.addresses(), certificates=self._certificates)
 
     def mend(self) -> float:
-        """Wait until the cluster is whole, and delete the data that is no longer used. Return the seconds waited."""
+        """Wait until the cluster has recovered, and delete data that is no longer used. Return the elapsed seconds."""
         seconds = self.cluster.wait(self.cluster.is_whole, "the cluster is whole")
         for unused in (self._scratch, *self.cluster.root.glob("*/aside/*")):
             shutil.rmtree(unused, ignore_errors=True)
@@ -123,7 +123,7 @@ class MixedModeStage:
         self.cluster.stop(victim)
         return self._down(victim)
 
-    # Changes of members
+    # Membership changes
 
     @contextlib.contextmanager
     def _new_members(self, rng: random.Random, victim: str) -> Iterator[None]:
@@ -150,7 +150,7 @@ class MixedModeStage:
 
     @contextlib.contextmanager
     def _changing_leaders(self, rng: random.Random) -> Iterator[None]:
-        """Depose the leader just before or after the block, and then its successors as soon as they lead."""
+        """Depose the leader just before or after the block, and then each successor as soon as it is elected."""
         with contextlib.ExitStack() as fault:
             if rng.random() < 0.5:
                 self._depose(rng, fault)
@@ -162,7 +162,7 @@ class MixedModeStage:
             time.sleep(rng.uniform(0.5, 2.0))
 
     def _depose(self, rng: random.Random, fault: contextlib.ExitStack) -> None:
-        """Wait briefly for a leader that runs, end the previous `fault`, and begin one on that leader."""
+        """Wait briefly for a running leader, end the previous `fault`, and start a new one on that leader."""
         until = time.monotonic() + 3
         while (leader := self.leader()) is None or leader in self._paused or not self.cluster.runs(leader):
             if time.monotonic() > until:
@@ -187,7 +187,7 @@ class MixedModeStage:
         return identity is not None and identity.state == "left"
 
     def _mark_departed(self, members: list[str]) -> None:
-        """Tell the other members that these have gone. They run on with their old lists."""
+        """Tell the other members that these have departed. The departed ones keep running with their old lists."""
         cluster = self.cluster
         for member in members:
             machine = cluster.machines[member]
@@ -197,7 +197,7 @@ class MixedModeStage:
         cluster.publish(*cluster.listed)
 
     def _switch_off(self, members: list[str]) -> None:
-        """Delete the machines of departed members, once the cluster is whole without them."""
+        """Delete the machines of departed members, once the cluster is healthy without them."""
         self.mend()
         self.cluster.kill(*members)
         for member in members:
@@ -212,7 +212,7 @@ class MixedModeStage:
 
     @contextlib.contextmanager
     def _mounted(self, directories: dict[str, Path]) -> Iterator[None]:
-        """Restart these members on other directories, and after the block on their own."""
+        """Restart these members on other directories, and on their original ones after the block."""
         machines = self.cluster.machines
         own = {member: machines[member].directory for member in directories}
         with self._down(*directories):
@@ -264,12 +264,12 @@ class MixedModeStage:
 
     @contextlib.contextmanager
     def _other_cluster(self, rng: random.Random, victim: str, *, has_higher_epoch: bool) -> Iterator[None]:
-        """Start the victim on the directory of its namesake in a cluster with the same name and secret."""
+        """Start the victim on its counterpart's directory from another cluster with the same name and secret."""
         wanted = self.cluster.section(victim)["epoch"]["number"] + 1 if has_higher_epoch else 1
         companions = rng.sample([member for member in self.cluster.listed if member != victim], rng.choice((0, 2)))
         with self._elsewhere([victim, *companions]) as other:
             directory, backup = other.machines[victim].directory, self._scratch / "other.tar"
-            for _ in range(wanted - 1):  # Each restore begins an epoch.
+            for _ in range(wanted - 1):  # Each restore starts a new epoch.
                 other.start(*other.listed)
                 other.wait(other.is_whole, "the other cluster is whole")
                 _succeed("backup", directory, backup)
@@ -314,7 +314,7 @@ class MixedModeStage:
 
     @contextlib.contextmanager
     def _only_itself(self, rng: random.Random, victim: str) -> Iterator[None]:
-        """Start the victim without its disk and without the other members, so that it may found a cluster."""
+        """Start the victim with no data and no other members listed, so that it might bootstrap a cluster."""
         machine = self.cluster.machines[victim]
         machine.members = {victim: self.cluster.address(victim)}
         with self._empty_mount(rng, victim):
@@ -323,7 +323,7 @@ class MixedModeStage:
 
     @contextlib.contextmanager
     def _restore_elsewhere(self, rng: random.Random, victim: str) -> Iterator[None]:
-        """Try a backup on a spare machine, first without `--new-cluster`. The copy may get the original's list."""
+        """Restore a backup on a spare machine, first without `--new-cluster`. The copy may get the original's list."""
         cluster, backup = self.cluster, self._scratch / "backup.tar"
         epoch = cluster.section(victim)["epoch"]
         _succeed("backup", cluster.machines[victim].directory, backup)

@@ -81,7 +81,7 @@ class Stage:
         return json.loads(subprocess.run(words, stdout=subprocess.PIPE, check=True, timeout=_WAIT_SECONDS).stdout)
 
     def settle(self, seconds: float) -> bool:
-        """Return whether all members are healthy and read locally within so many seconds."""
+        """Return whether all members become healthy and read locally within the timeout."""
         deadline = time.monotonic() + seconds
         while not all(self._is_well(n) and served_members.is_ready(self._directory(n)) for n in self.numbers):
             ended = {n: code for n, process in self._members.items() if (code := process.poll()) is not None}
@@ -92,7 +92,7 @@ class Stage:
         return True
 
     def victim(self) -> int:
-        """Return the leader, or in half of the cases any member."""
+        """Return the leader or, half of the time, a random member."""
         leader = (self._status(self.random.choice(self.numbers)).get("cluster") or {}).get("leader")
         leaders = [n for n in self.numbers if self._hosts.address(n) == leader]
         return self.random.choice(leaders if leaders and self.random.random() < 0.5 else self.numbers)
@@ -152,18 +152,18 @@ class Stage:
         return served_members.status(self._directory(n))
 
     def _on_host(self, n: int) -> list[str]:
-        """Return the command that runs a program on this host, in its own session, until this process ends."""
+        """Return a command that runs a program on this host in its own session, until this process exits."""
         return ["setsid", "setpriv", "--pdeathsig", "KILL", "--", *self._hosts.enter(n)]
 
     def _is_well(self, n: int) -> bool:
-        """In a mixed cluster, a member may leave its reads to a leader with another SQLite."""
+        """Check one member. In a mixed cluster, it may send reads to a leader with a different SQLite version."""
         status = self._status(n)
         is_healthy = (status.get("cluster") or {}).get("health") == "healthy"
         return is_healthy and (self._release is not None or status["local-reads"]["on"])
 
 
 def _disturb(stage: Stage, seconds: float) -> collections.Counter[str]:
-    """Cause each kind of fault in turn. A second one, on another member, overlaps a third of them."""
+    """Inject each kind of fault in turn. A third of them overlap with a second fault on another member."""
     choose, faults, done = stage.random, stage.faults(), collections.Counter[str]()
     due: list[str] = []
     ends = time.monotonic() + seconds

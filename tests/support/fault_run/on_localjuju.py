@@ -1,4 +1,4 @@
-"""The stage with everything on it: units of the real charm under localjuju, with hosts and a network of their own."""
+"""The full-stack stage: units of the real charm under localjuju, with their own hosts and network."""
 
 from __future__ import annotations
 
@@ -37,27 +37,27 @@ class JujuStage:
         self.until_whole(count)
 
     def addresses(self) -> dict[str, str]:
-        """Return controller id -> IP, as the charm's leader published it."""
+        """Return each controller's IP address by id, as published by the leader unit."""
         return self._published("db-bind-addresses")
 
     def certificates(self) -> str:
-        """Return the folder of some unit's certificates as a client can reach it: a client shows those of a unit."""
+        """Return the path at which a client can read one unit's certificates, which it presents as its own."""
         for unit in self.controllers():
             with contextlib.suppress(ClientError):
                 return f"/proc/{self._juju.call('enter', unit=unit)['pid']}/root/var/lib/ha-controller/tls"
         return ""
 
     def start_clients(self, wanted: Mapping[str, Sequence[str]]) -> None:
-        """Start the clients, and return when each has an answer."""
+        """Start the clients, and wait until each has had a response."""
         self._clients.start(self.addresses(), wanted, certificates=self.certificates())
         self._clients.until_asking()
 
     def read_everything(self) -> None:
-        """Write what there is into the history."""
+        """Record the final state in the history."""
         self._clients.read_everything(self.addresses(), certificates=self.certificates())
 
     def introduce(self) -> None:
-        """Tell clients where the controllers are now."""
+        """Send the controllers' current addresses to the clients."""
         self._clients.introduce(self.addresses(), certificates=self.certificates())
 
     def controllers(self) -> list[str]:
@@ -75,7 +75,7 @@ class JujuStage:
         return None
 
     def status(self, unit: str) -> dict[str, Any]:
-        """Return the status document of the unit's controllerd; {} while nobody answers."""
+        """Return the status document of the unit's controllerd, or {} if it does not respond."""
         run = self._juju.home.read_run()
         assert run is not None, "the run of localjuju has ended"
         try:
@@ -88,7 +88,7 @@ class JujuStage:
         return document
 
     def on(self, unit: str, program: str, *words: str) -> str:
-        """Run a program on the unit's host, its arguments one line; return what it printed."""
+        """Run a command line on the unit's host, and return its output."""
         done = self._juju.exec(unit, [program, "; ".join(words)])
         assert done.returncode == 0, f"{program} on {unit}: {done.stderr}"
         return done.stdout
@@ -118,15 +118,15 @@ class JujuStage:
         return offered
 
     def mend(self) -> float:
-        """Undo every cut, wake everybody, and wait until the cluster is whole; return the seconds that took."""
+        """Heal every cut, resume every unit, and wait until the cluster has recovered. Return the elapsed seconds."""
         self._juju.call("heal", units=[])
         for unit in self.controllers():
-            with contextlib.suppress(ClientError):  # Nothing runs there, so nothing is stopped.
+            with contextlib.suppress(ClientError):  # No service is running there, so there is nothing to resume.
                 self._juju.call("resume", unit=unit)
         return self.until_whole(len(self.controllers()))
 
     def until_whole(self, count: int, timeout_seconds: float = 240) -> float:
-        """Wait until `count` units are active, serve, and have the roles that so many should have."""
+        """Wait until `count` units are active and serving, with the right roles for that cluster size."""
         started = time.monotonic()
         seen: list[Any] = []
         while time.monotonic() - started < timeout_seconds:
@@ -151,7 +151,7 @@ class JujuStage:
         raise AssertionError(f"not whole within {timeout_seconds} s: {seen}; see {self._folder}/controller-*")
 
     def keep_evidence(self) -> None:
-        """Copy each unit's status and journal, because the units' disks end with the run."""
+        """Copy each unit's status and journal, because the units' disks are deleted with the run."""
         for unit in self.controllers():
             name = unit.replace("/", "-")
             (self._folder / f"{name}.json").write_text(json.dumps(self.status(unit), indent=1))
@@ -185,14 +185,14 @@ class JujuStage:
 
     @contextlib.contextmanager
     def _cut_off(self, rng: random.Random, victim: str) -> Iterator[None]:
-        """A part without the others: one, or one with another. Clients outside still reach everybody."""
+        """Partition one or two units from the rest. External clients can still reach every unit."""
         others = [u for u in self.controllers() if u != victim]
         part = [victim, *rng.sample(others, rng.randint(0, max(0, len(others) - 1) // 2))]
         yield from self._apart({"units": part}, part)
 
     @contextlib.contextmanager
     def _one_way(self, rng: random.Random, victim: str) -> Iterator[None]:
-        """What one sends to another is lost; what the other sends arrives."""
+        """Drop the packets from one unit to another, in that direction only."""
         deaf = rng.choice([u for u in self.controllers() if u != victim])
         yield from self._apart({"units": [deaf], "other": victim, "one_way": True}, [victim, deaf])
 
@@ -208,24 +208,24 @@ class JujuStage:
             self._cut -= set(touched)
 
     def _try(self, verb: str, **parameters: Any) -> None:
-        """Do it if it can be done now: a unit may be on its way out, and a service may be starting."""
+        """Try an operation and ignore failure, because a unit may be leaving or a service may be starting."""
         with contextlib.suppress(ClientError):
             self._juju.call(verb, **parameters)
 
-    # What an operator does
+    # Operator actions
 
     def add(self, rng: random.Random, victim: str) -> None:
-        """One more unit; its hooks may still run when this returns."""
+        """Add a unit. Its hooks may still be running when this returns."""
         (new,) = self._juju.call("add-unit", app=APP)["units"]
         self._wait(lambda: self.status(new).get("state") == "serving")
 
     def remove(self, rng: random.Random, victim: str) -> None:
-        """An orderly remove-unit. A leaver whose goodbye is refused stays until it can say it."""
+        """Remove a unit cleanly. If its request to leave is rejected, the unit stays until the request succeeds."""
         self._juju.call("remove-unit", units=[victim])
         self._wait(lambda: victim not in self._juju.units(APP))
 
     def resize(self, rng: random.Random, count: int) -> None:
-        """Add or remove as many units at once as it takes; all of it is still under way when this returns."""
+        """Add or remove units, all at once, to reach this size. Returns without waiting for the change."""
         units = self.controllers()
         if len(units) < count:
             self._juju.call("add-unit", app=APP, units=count - len(units))

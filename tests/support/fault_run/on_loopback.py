@@ -1,4 +1,4 @@
-"""The stage of most fault runs: controllerd processes on loopback, whose configuration the stage writes."""
+"""The stage for most fault runs: controllerd processes on loopback, configured directly by the stage."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class LoopbackStage:
         self._named: list[int] = []
         self._departed: list[str] = []
         self._paused: set[int] = set()
-        self._lock = threading.RLock()  # The operator's work and a fault come from two threads.
+        self._lock = threading.RLock()  # Operator actions and faults run on separate threads.
 
     def form(self, count: int) -> None:
         self._cluster.form(count)
@@ -42,18 +42,18 @@ class LoopbackStage:
         return {str(n): self._cluster.address(n) for n in self._named}
 
     def certificates(self) -> str:
-        """Return the folder of a remaining controller's certificates, or "" without TLS. A departed one is refused."""
+        """Return a remaining controller's certificate directory, or "" without TLS. A departed one's is rejected."""
         if self._cluster.authority is None:
             return ""
         return str(self._cluster.state_dir(self._named[0]) / cert_files.DIRECTORY)
 
     def start_clients(self) -> None:
-        """Start the clients outside, and return when each kind has an answer."""
+        """Start the external clients, and wait until each kind has had a response."""
         self._clients.start(self.addresses(), FROZEN, certificates=self.certificates())
         self._clients.until_asking()
 
     def read_everything(self) -> None:
-        """Write what there is into the history."""
+        """Record the final state in the history."""
         self._clients.read_everything(self.addresses(), certificates=self.certificates())
 
     def controllers(self) -> list[str]:
@@ -92,17 +92,17 @@ class LoopbackStage:
         return offered
 
     def load(self, seed: int) -> None:
-        """Let every controller that is started from now on have clients inside."""
+        """Run built-in clients in every controller that is started from now on."""
         self._cluster.program = ["-m", "fault_run.loaded_controllerd", str(self._folder), str(seed)]
 
     def quiet(self) -> None:
-        """Let the clients inside end what they asked. Call it when nothing is disturbed any more."""
+        """Let the built-in clients finish their operations. Call this after all faults have ended."""
         (self._folder / "enough").touch()
         ended = [self._folder / f"ended-{self._cluster.pid(n)}" for n in self._named]
         self._cluster.wait(lambda: all(file.exists() for file in ended), "the clients inside end what they asked")
 
     def mend(self) -> float:
-        """Let everybody live, and wait until the cluster is whole; return the seconds that took."""
+        """Revive every controller, and wait until the cluster has recovered. Return the elapsed seconds."""
         return self._cluster.wait(self._is_whole, f"{len(self._named)} members serve, in their roles", 60)
 
     def _is_whole(self) -> bool:
@@ -155,7 +155,7 @@ class LoopbackStage:
 
     @contextlib.contextmanager
     def _set_back(self, rng: random.Random, victim: str) -> Iterator[None]:
-        """Kill it, and set its disk back to an old state. Only the others have the newest writes then."""
+        """Kill a controller and roll its disk back to an old state, so that only the others have the newest writes."""
         n = int(victim)
         with self._lock, contextlib.ExitStack() as force:
             whole = not self._paused and all(self._cluster.alive(other) for other in self._named)
@@ -170,7 +170,7 @@ class LoopbackStage:
             yield
 
     def _others_have_all_of(self, n: int) -> bool:
-        """Wait a moment until the log of each other controller is as new as that of `n`, which was killed."""
+        """Wait briefly until every other controller's log is as up to date as that of `n`, which was killed."""
 
         def end(m: int) -> LastEntry:
             return disk_log.last_entry_on_disk(self._cluster.state_dir(m) / "dqlite") or disk_log.NO_ENTRY
@@ -184,7 +184,7 @@ class LoopbackStage:
 
     @contextlib.contextmanager
     def _copied(self, rng: random.Random, victim: str) -> Iterator[None]:
-        """Kill it, and replace its data directory by a copy.
+        """Kill a controller and replace its data directory with a copy.
 
         In a cluster of more than three that is not whole, the member is only killed. Otherwise two voters could be
         copies at once, and the cluster would wait for an operator. The third voter and a stand-by cannot elect a
@@ -202,7 +202,7 @@ class LoopbackStage:
 
     @contextlib.contextmanager
     def _restart(self, rng: random.Random, victim: str) -> Iterator[None]:
-        """A planned stop and start; if it cannot say goodbye in time it is killed, as systemd would."""
+        """Restart a controller cleanly. If it does not stop in time, kill it, as systemd would."""
         n = int(victim)
         if self._cluster.alive(n) and n not in self._paused:
             self._cluster.terminate(n)
@@ -216,10 +216,10 @@ class LoopbackStage:
         others = [n for n in self._named if n != int(victim)]
         return [int(victim), *rng.sample(others, min(1, len(others)))]
 
-    # What an operator does
+    # Operator actions
 
     def add(self, rng: random.Random, victim: str) -> None:
-        """A new controller, with a number that was never used."""
+        """Add a controller with a number that has never been used."""
         with self._lock:
             new = max([*self._named, *map(int, self._departed)]) + 1
             self._cluster.start(new)  # It waits for its configuration, and may be killed from now on.
@@ -231,11 +231,11 @@ class LoopbackStage:
             time.sleep(0.1)
 
     def remove(self, rng: random.Random, victim: str) -> None:
-        """An orderly goodbye. What cannot say it in time stays a member: nothing is forced here."""
+        """Remove a controller cleanly. If it cannot leave in time, it stays a member: nothing is forced."""
         n = int(victim)
         try:
             _, answer = self._cluster.request(n, "POST", "/leave", timeout_seconds=_LEAVE_SECONDS)
-        except Exception as error:  # It was killed, or is stopped: it did not leave.
+        except Exception as error:  # It was killed or paused, so it did not leave.
             self.tell("refused", name="remove", victim=victim, reason=str(error), at=time.monotonic())
             return
         if not answer.get("left"):

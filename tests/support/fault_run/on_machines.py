@@ -1,4 +1,4 @@
-"""The stage of runs that make machines: units of the real charm, and localjuju's cloud beside them."""
+"""The stage for runs that create machines: units of the real charm, and localjuju's cloud."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ _LEASE_SECONDS = 6.0
 
 
 class MachineStage(JujuStage):
-    """Controllers are killed, paused, and cut off from each other or from the cloud; none comes or goes."""
+    """A fixed set of controllers that are killed, paused, and cut off from each other or from the cloud."""
 
     def ask(self, unit: str, target: str, document: Any) -> Any:
-        """Return what the unit's controllerd answers, None when it does not or says no."""
+        """Return the response of the unit's controllerd, or None if it fails or does not respond."""
         run = self._juju.home.read_run()
         assert run is not None, "the run of localjuju has ended"
         try:
@@ -44,19 +44,19 @@ class MachineStage(JujuStage):
         return list(cloud_log.read(self._juju.home.cloud_log))
 
     def machines(self) -> list[dict[str, Any]]:
-        """Return the rows, as whoever answers shows them; [] when nobody does."""
+        """Return the machine rows from any controller that responds, or [] if none does."""
         for unit in self.controllers():
             if (answer := self.ask(unit, "/machines", {})) is not None:
                 return list(answer["machines"])
         return []
 
     def leader(self) -> str | None:
-        """Return whose provisioner spoke to the cloud last: the one whose loss is felt most here."""
+        """Return the controller whose provisioner called the cloud last, since its loss has the greatest effect."""
         spoke = [e["by"] for e in self.log() if e["event"].startswith("asked")]
         return self._published("units").get(spoke[-1].split()[1].rstrip(",")) if spoke else super().leader()
 
     def hand_over(self, timeout_seconds: float) -> None:
-        """Pause the controller that starts machines until another one starts some, which a run must have to count."""
+        """Pause the provisioning controller until another one starts machines. A valid run needs such a takeover."""
         deadline = time.monotonic() + timeout_seconds
 
         def until(fact: Callable[[], bool], what: str) -> None:
@@ -99,7 +99,7 @@ class MachineStage(JujuStage):
 
 
 class Operator:
-    """Adds machines and removes some of them, at whichever controller, asking again until there is no doubt left."""
+    """Adds machines and removes some of them through any controller, retrying until each outcome is certain."""
 
     def __init__(self, stage: MachineStage, seed: int, count: int, remove: int) -> None:
         self._stage = stage
@@ -118,7 +118,7 @@ class Operator:
         self._thread.join()
 
     def finish(self, timeout_seconds: float) -> None:
-        """Return when everything was acknowledged. Fails when it is not in time."""
+        """Wait until every request has been acknowledged. Fails on timeout."""
         self._thread.join(timeout_seconds)
         assert not self._thread.is_alive(), f"{len(self.added)} of {self._count} machines are added"
         if self._failure is not None:
@@ -153,7 +153,7 @@ class Operator:
 
 
 def until_settled(stage: MachineStage, count: int, timeout_seconds: float) -> list[dict[str, Any]]:
-    """Return the rows once each machine has started or stopped. Whatever is there at the deadline is returned too."""
+    """Return the rows once every machine has started or stopped, or as they are at the deadline."""
     deadline = time.monotonic() + timeout_seconds
     while True:
         rows = stage.machines()

@@ -1,7 +1,7 @@
-"""The workload of `fault_run.bank_client` whose threads run transactions of several statements, and its verdict.
+"""The `fault_run.bank_client` workload whose threads run multi-statement transactions, and its checker.
 
-An order reads a counter, and stores the next ticket as the client has computed it. No constraint keeps an order or a
-ticket from being stored twice, so a doubled write or a lost update stays visible.
+An order reads a counter and stores the next ticket, computed by the client. No constraint prevents an order or a ticket
+from being stored twice, so a duplicated write or a lost update stays visible.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _ITEMS_PER_ORDER = 3
 
 
 class _Cancelled(Exception):
-    """Rolls a block back."""
+    """Raised to roll a block back."""
 
 
 def order(db: dbapi.Connection, choose: random.Random, record: Callable[..., None]) -> None:
@@ -78,7 +78,7 @@ def _write(db: dbapi.Connection, token: str, is_cancelled: bool) -> int:
 
 
 def problems(history: Sequence[Line], purchases: Sequence[Any], items: Sequence[Any]) -> Iterator[str]:
-    """Yield what a correct database could not have done. The rows are those of PURCHASES and ITEMS at the end."""
+    """Yield the anomalies in the history. The rows are the final results of PURCHASES and ITEMS."""
     yield from _stored_problems(purchases, items)
     tickets = {token: ticket for _, token, ticket in purchases}
     known = sorted((line["ended"], line["ticket"]) for line in history if line["kind"] == "order")

@@ -1,7 +1,7 @@
-"""Power cuts that a disk remembers: `python -m fault_run.power_loss FOLDER SEED ROUNDS`, in its own mount namespace.
+"""Power cuts that lose unsynced data: `python -m fault_run.power_loss FOLDER SEED ROUNDS`, in a new mount namespace.
 
-SIGKILL leaves everything in the page cache, so it proves nothing about fsync. Here every controller has a file system
-of its own, and a cut shuts it down at once: what was not synced is gone when it is mounted again.
+SIGKILL leaves the page cache intact, so it proves nothing about fsync. Here each controller has its own file system,
+which a cut shuts down immediately. Anything that was not synced is gone when it is mounted again.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from fault_run import client, verdict
 from fault_run.clients import OPS, Clients
 
 _SHUTDOWN = 0x8004587D  # EXT4_IOC_SHUTDOWN
-_WITHOUT_FLUSH = struct.pack("I", 2)  # Not even the journal gets what memory held.
+_WITHOUT_FLUSH = struct.pack("I", 2)  # Do not even flush the journal.
 _SIZE = 256 << 20
 _COUNT = 3
 
@@ -41,7 +41,7 @@ def sync(file: Path) -> None:
 
 
 class Disks:
-    """One ext4 in a file for each controller, mounted where its state lives."""
+    """One file-backed ext4 file system per controller, mounted at its state directory."""
 
     def __init__(self, folder: Path, count: int = _COUNT, size: int = _SIZE) -> None:
         self._folder = folder
@@ -78,7 +78,7 @@ def main() -> None:
     with Cluster(folder, block=69, mode=Mode.CHARM) as cluster, Clients(folder / "history", seed) as clients:
         cluster.form(_COUNT)
         for n in everybody:
-            sync(cluster.state_dir(n) / "controller.conf")  # The charm does so; the test wrote it here.
+            sync(cluster.state_dir(n) / "controller.conf")  # The charm syncs this file, but here the test wrote it.
         addresses = {str(n): cluster.address(n) for n in everybody}
         clients.start(addresses)
         clients.until_asking()

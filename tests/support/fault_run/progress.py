@@ -1,8 +1,8 @@
 """Overlapping faults that must not stop a majority: `python -m fault_run.progress FOLDER MEMBERS SEED SECONDS`.
 
-Run it in network and mount namespaces of its own. Faults begin and end independently of each other, so a member can
-return after another one has failed. After each step, a write must succeed within `_TIMEOUT_SECONDS` if a majority is
-sound and connected. At the end, the clients' history is judged as in every fault run.
+Run it in new network and mount namespaces. Faults start and end independently, so one member can return after another
+has failed. After each step, a write must succeed within `_TIMEOUT_SECONDS` if a majority is healthy and connected. At
+the end, the clients' history is checked as in every fault run.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _LINK_FAULTS = ("link cut", "link cut one way", "link delayed")
 
 
 class Fault(NamedTuple):
-    """`members` are one member, or the sender and the receiver of a link."""
+    """One fault. `members` is either a single member, or the sender and receiver of a link."""
 
     name: str
     members: tuple[int, ...]
@@ -61,7 +61,7 @@ class Stage:
         self._tables = itertools.count()
 
     def inflict(self, fault):
-        """Return a context manager in which the fault holds."""
+        """Return a context manager during which the fault is active."""
         n, source = fault.members[-1], self._cluster.address(fault.members[0])
         members = ", ".join(map(self._cluster.address, range(self._count)))
         match fault.name:
@@ -82,12 +82,12 @@ class Stage:
                     n, f"input priority 0; ip saddr {source}", f"output priority 0; ip daddr {source}"
                 )
             case "link delayed":
-                # TCP repeats a lost packet after 0.2 s, then after twice as long: so data arrives late, and in order.
+                # TCP retransmits after 0.2 s and then doubles the delay, so data arrives late but in order.
                 return self._dropping(n, f"input priority 0; ip saddr {source} numgen random mod 4 == 0")
         raise ValueError(fault.name)
 
     def hand_over(self, n):
-        """Ask member `n` to hand leadership over, and do not wait: the next fault may strike meanwhile."""
+        """Ask member `n` to transfer leadership. Do not wait, so that the next fault can hit the transfer."""
 
         def ask():
             with contextlib.suppress(unix_http.NoSocket, unix_http.SocketTimeout, ValueError):
@@ -119,7 +119,7 @@ class Stage:
 
     @contextlib.contextmanager
     def _hanging_disk(self, n):
-        # The keeper thaws the disk when its input ends, even if this process is killed.
+        # The keeper thaws the disk when its stdin is closed, even if this process is killed.
         script = 'fsfreeze --freeze "$0" && echo frozen && cat; fsfreeze --unfreeze "$0"'
         words = ["sh", "-c", script, self._folder / str(n)]
         with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as keeper:
@@ -155,7 +155,10 @@ def seconds_to_write(cluster, count):
 
 
 def lacks_voters(cluster, majority):
-    """Return whether some member of `majority` knows voters of which too few are in it. Only five members can."""
+    """Return whether some member of `majority` has a voter list with too few voters in `majority`.
+
+    This can only happen with five members.
+    """
     known = ({n for n, role in cluster.roles(member).items() if role == "voter"} for member in majority)
     return any(voters and 2 * len(voters & majority) <= len(voters) for voters in known)
 

@@ -18,7 +18,7 @@ from localjuju.client import Client
 SPACES = {"front": "10.77.0.0/24", "back": "10.99.0.0/24"}
 NETWORK = {"bind": {"": "front"}, "extra_address": [SPACES["back"]]}
 _REPLACEMENTS = ("replace units", "replace with a stuck machine")
-_SCALING = ("add-unit", "remove-unit")  # In this order, so that three units always stay.
+_SCALING = ("add-unit", "remove-unit")  # In this order, so that at least three units always remain.
 _MIN_UNITS = 3
 _MAX_UNITS = 5
 _NEVER = 86400.0
@@ -129,7 +129,7 @@ class Operator:
         self.settle()
 
     def _reboot(self) -> None:
-        """localjuju's `reboot` cuts the power, so first stop the service, as systemd does at a shutdown."""
+        """Reboot cleanly. localjuju's `reboot` cuts the power, so stop the service first, as systemd would."""
         (unit,) = self._choose_units(1)
         assert self._juju.exec(unit, ["systemctl", "stop", "ha-controller"]).returncode == 0
         self._command("reboot", unit=unit)

@@ -18,7 +18,7 @@ _REMOVAL = re.compile(r"\bremove\b")
 
 
 def objection(level: str, message: str, members: set[str]) -> str | None:
-    """Return what is wrong with this status of a healthy cluster, or None. `members` are the units that serve."""
+    """Return what is wrong with this status for a healthy cluster, or None. `members` are the serving units."""
     if level in ("blocked", "error"):
         return f"is {level}"
     if _REPAIR.search(message):
@@ -58,7 +58,7 @@ class StatusWatch:
                 self._check_status(name, unit["workload-status"], members)
 
     def _check_voters(self, unit: str) -> bool:
-        """Check the number of voters if this unit is the database leader. Return whether the unit serves."""
+        """Check the number of voters if this unit is the database leader. Return whether the unit is serving."""
         status = self._stage.status(unit)
         members = (status.get("cluster") or {}).get("members", [])
         voters = sum(member["role"] == "voter" for member in members)

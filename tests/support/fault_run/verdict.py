@@ -1,4 +1,4 @@
-"""Flow of a fault run, last hop: everybody's history and what was there at the end -> what is wrong. Pure."""
+"""The last step of a fault run: checks the clients' combined history against the final state. No I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from fault_run.linearizable import NEVER, Op
 
 @dataclass(frozen=True)
 class Operation:
-    """One question with what came of it. A question whose result was never written down is indefinite for ever."""
+    """One operation and its outcome. If no result was recorded, the outcome is indefinite."""
 
     client: str
     op: str
@@ -31,7 +31,7 @@ class Operation:
 
 @dataclass(frozen=True)
 class Verdict:
-    """`problems` is empty when every promise was kept; `counts` are outcomes by kind of question."""
+    """`problems` is empty if all checks passed. `counts` tallies the outcomes by kind of operation."""
 
     problems: tuple[str, ...]
     counts: Mapping[str, Mapping[str, int]]
@@ -47,7 +47,7 @@ class Verdict:
 
 
 def pair(events: Iterable[Mapping[str, Any]]) -> list[Operation]:
-    """Join each question with its result, in the order in which they were asked."""
+    """Match each invocation with its result, in invocation order."""
     asked: dict[tuple[str, int], Mapping[str, Any]] = {}
     results: dict[tuple[str, int], Mapping[str, Any]] = {}
     for event in events:
@@ -75,7 +75,7 @@ _ENVELOPE = frozenset({"event", "client", "id", "op", "sent", "done", "outcome",
 
 
 def judge(events: Sequence[Mapping[str, Any]], balance: int) -> Verdict:
-    """Check every promise. `balance` is what all accounts hold together; the last `last` event is what was there."""
+    """Run all checks. `balance` is the total of all accounts, and the final `last` event has the final state."""
     made = pair(events)
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     for one in made:
@@ -100,7 +100,7 @@ def judge(events: Sequence[Mapping[str, Any]], balance: int) -> Verdict:
 
 
 def entries(made: Sequence[Operation], rows: Sequence[Sequence[Any]]) -> list[str]:
-    """Acknowledged rows are there, refused ones are not, and none is there twice."""
+    """Check that acknowledged rows exist, rejected rows do not, and no row is duplicated."""
     problems = []
     for writer in sorted({d.client for d in made if d.op == "append"} | {row[0] for row in rows}):
         attempts = [
@@ -115,7 +115,7 @@ def entries(made: Sequence[Operation], rows: Sequence[Sequence[Any]]) -> list[st
 
 
 def tickets(made: Sequence[Operation], rows: Sequence[Sequence[Any]]) -> list[str]:
-    """All writes have one order, which agrees with real time: no two leaders acknowledged side by side."""
+    """Check that all writes have one order that agrees with real time, so no two leaders acknowledged concurrently."""
     problems = []
     found = [ticket for _, _, ticket in rows]
     if found != list(range(1, len(found) + 1)):
@@ -143,7 +143,7 @@ def tickets(made: Sequence[Operation], rows: Sequence[Sequence[Any]]) -> list[st
 
 
 def counted(made: Sequence[Operation]) -> list[str]:
-    """A count shows every row that was acknowledged before it was asked for, and none that was not sent yet."""
+    """Check that each count includes every row acknowledged before it started, and no row that was not yet sent."""
     appends = [d for d in made if d.op == "append" and d.outcome != "refused"]
     acknowledged = sorted(d.done for d in appends if d.outcome == "acknowledged")
     sent = sorted(d.sent for d in appends)
@@ -158,7 +158,7 @@ def counted(made: Sequence[Operation]) -> list[str]:
 
 
 def registers(made: Sequence[Operation], at_the_end: Mapping[str, str]) -> list[str]:
-    """Each register's history is linearizable, the value at the end included."""
+    """Check that each register's history, including its final value, is linearizable."""
     by_key: dict[str, list[Op]] = defaultdict(list)
     for one in made:
         if one.op in ("read", "write", "swap"):
@@ -182,7 +182,7 @@ def _operation(one: Operation) -> Op:
 
 
 def transfers(made: Sequence[Operation], at_the_end: Mapping[str, int]) -> list[str]:
-    """Each transfer raises its client's counter, so none is applied twice or lost."""
+    """Check that no transfer was applied twice or lost, using the counter that each transfer increments."""
     problems = []
     for client in sorted({d.client for d in made if d.op == "transfer"}):
         outcomes = Counter(d.outcome for d in made if d.op == "transfer" and d.client == client)
@@ -192,7 +192,7 @@ def transfers(made: Sequence[Operation], at_the_end: Mapping[str, int]) -> list[
 
 
 def bank(made: Sequence[Operation], at_the_end: Sequence[int], balance: int) -> list[str]:
-    """Money is neither made nor lost, in any read; no account is overdrawn."""
+    """Check that every read shows the same total, and that no account is overdrawn."""
     read = [(str(d), d.facts["balances"]) for d in made if d.op == "balances" and d.outcome == "acknowledged"]
     return [
         f"the accounts hold {sum(money)}, not {balance}: {who}"

@@ -30,7 +30,7 @@ def ticker(run):
 
 
 class Workload(contextlib.ExitStack):
-    """A context manager that kills its processes at the exit."""
+    """A context manager that kills its processes on exit."""
 
     def __init__(self, juju: Client, folder: Path) -> None:
         super().__init__()
@@ -48,7 +48,7 @@ class Workload(contextlib.ExitStack):
         self._juju.call("integrate", first=APPLICATION, second=f"{charm_run.APP}:controller")
 
     def start(self, controller: str) -> None:
-        """Start the whole workload. `controller` is a unit that serves."""
+        """Start the whole workload. `controller` is a unit that is serving."""
         pulse_run.until(self._has_database, 60, "the application's database")
         self._run_once("create")
         for role in ("writer", "visitor"):
@@ -100,7 +100,7 @@ class Workload(contextlib.ExitStack):
         return self._juju.units(APPLICATION)[_UNIT]["workload-status"]["current"] == "active"
 
     def _command(self, role: str) -> list[str]:
-        # All units share this machine's CPUs, so the application gets controllerd's priority, and a session of its own.
+        # All units share this machine's CPUs, so the application gets controllerd's priority and its own session.
         priority = ["nice", "-n", "-10"] if os.geteuid() == 0 else []
         path = f"PYTHONPATH={os.pathsep.join(map(str, PATHS))}"
         return self._juju.on_unit(_UNIT, [*priority, "env", path, sys.executable, "-m", "fault_run.application", role])

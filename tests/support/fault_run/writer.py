@@ -1,4 +1,4 @@
-"""A single writer on a thread of the test, for what is measured from one acknowledgement to the next."""
+"""A single writer on a test thread, for measuring the gaps between acknowledgements."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from demo import history
 
 
 class Writer:
-    """Knows only some controllers, and writes through them as often as it can."""
+    """Writes as fast as it can through a given subset of the controllers."""
 
     def __init__(self, cluster: Cluster, numbers: Sequence[int], *, pause_seconds: float = 0.0) -> None:
         self.attempts: list[history.Attempt] = []
@@ -35,7 +35,7 @@ class Writer:
             self._thread.join(20)
 
     def acknowledged(self, after: float = 0.0) -> list[history.Attempt]:
-        """Return what was acknowledged later than `after`, on CLOCK_MONOTONIC."""
+        """Return the writes that were acknowledged later than `after`, on CLOCK_MONOTONIC."""
         return [a for a in list(self.attempts) if a.outcome == "acknowledged" and a.done > after]
 
     async def _run(self) -> None:

@@ -1,4 +1,4 @@
-"""Fails or delays the disk calls that another process makes below one folder. `faulty_disk.c` is the other half."""
+"""Fails or delays another process's disk calls under one directory. `faulty_disk.c` is the other half."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Spread(enum.IntEnum):
 
 @dataclass(frozen=True)
 class Fault:
-    """Begins at the call that matches `pattern`, such as "rename */open-*", after `skip` such calls have passed."""
+    """A fault that starts at a call matching `pattern`, such as "rename */open-*", after skipping `skip` matches."""
 
     pattern: str
     error: int = 0
@@ -48,7 +48,7 @@ def compile_library(folder: Path) -> Path:
 
 
 class FaultyDisk:
-    """The disk of the processes that have `environment`. Its own two files lie beside `folder`."""
+    """Controls the disk of processes that run with `environment`. Its own two files are next to `folder`."""
 
     def __init__(self, library: Path, folder: Path) -> None:
         folder.mkdir()
@@ -70,11 +70,11 @@ class FaultyDisk:
         rule.is_on = True
 
     def repair(self) -> None:
-        """End the fault, also for the calls that it delays now."""
+        """End the fault, and release any calls that it is currently delaying."""
         self._rule.is_on = self._rule.delay_ms = 0
 
     def refuse_aio(self, error: int) -> None:
-        """Let io_setup fail with this error. With 0, it works again."""
+        """Make io_setup fail with this error, or succeed again if it is 0."""
         self._rule.aio_error = error
 
     def begin_trace(self) -> None:
@@ -82,6 +82,6 @@ class FaultyDisk:
         self._rule.is_tracing = True
 
     def end_trace(self) -> collections.Counter[str]:
-        """Return a pattern for each sort of call since `begin_trace`, and how often it was made."""
+        """Stop tracing, and return how often each call pattern has occurred since `begin_trace`."""
         self._rule.is_tracing = False
         return collections.Counter(_VARYING.sub("*", line) for line in self._trace.read_text().splitlines())

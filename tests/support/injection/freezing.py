@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 
 class Process(Protocol):
-    """What is needed of subprocess.Popen, and of whatever is like it."""
+    """The subset of subprocess.Popen that is needed here."""
 
     pid: int
 
@@ -18,10 +18,10 @@ class Process(Protocol):
 
 
 def freeze(process: Process, seconds: float = 10) -> None:
-    """Send SIGSTOP and return once every thread has stopped. Raises AssertionError at the deadline.
+    """Send SIGSTOP and wait until every thread has stopped. Raises AssertionError at the deadline.
 
-    One thread takes the signal, when it gets a processor, and only then has the others stop. On a busy machine a node
-    has written and acknowledged an entry meanwhile.
+    The signal is delivered to one thread when it is next scheduled, and only then are the others stopped. On a busy
+    machine, a node can write and acknowledge an entry in the meantime.
     """
     process.send_signal(signal.SIGSTOP)
     deadline = time.monotonic() + seconds
@@ -31,9 +31,9 @@ def freeze(process: Process, seconds: float = 10) -> None:
 
 
 def _states(pid: int) -> set[str]:
-    """Return the states of its threads, as proc(5) has them."""
+    """Return the states of the process's threads, as described in proc(5)."""
     states = set()
     for task in Path(f"/proc/{pid}/task").iterdir():
-        with contextlib.suppress(OSError):  # A thread may end meanwhile.
+        with contextlib.suppress(OSError):  # A thread may exit in the meantime.
             states.add((task / "stat").read_text().rsplit(")", 1)[1].split()[0])
     return states

@@ -1,6 +1,6 @@
-"""Raises an exception at one chosen point of a call, as a signal handler would.
+"""Raises an exception at one chosen point in a call, as a signal handler would.
 
-A point is the start of a line or of a function, or the return from a function in C. The standard library counts too.
+A point is the start of a line or function, or the return from a C function. The standard library is included.
 """
 
 import collections
@@ -18,21 +18,21 @@ from dbaccessor import dbapi
 
 # `logging` discards exceptions on purpose.
 _SPARED = str(Path(__file__).parents[2]), logging.__file__
-_MAX_VISITS = 6  # The later turns of a loop show nothing new.
+_MAX_VISITS = 6  # Later iterations of a loop show nothing new.
 
 
 class Anything(
     TimeoutError, ConnectionError, BlockingIOError, EOFError, KeyError, ValueError, RuntimeError, queue.Empty,
     dbapi.Unavailable,
 ):  # fmt: skip
-    """Has each class that the client may catch for its own reasons."""
+    """Inherits from every exception class that the client might catch for its own purposes."""
 
     def __init__(self):
         super().__init__(errno.EAGAIN, "raised by a signal handler")
 
 
 class Exit(BaseException):
-    """Stands for KeyboardInterrupt, which would end pytest."""
+    """Substitutes for KeyboardInterrupt, which would abort pytest."""
 
 
 class Point(NamedTuple):
@@ -44,7 +44,7 @@ class Point(NamedTuple):
 
 
 class Interrupter:
-    """Runs one call in this thread. `passed` gets its points, and `raised` the exception if it has reached `point`."""
+    """Runs one call in this thread. `passed` records its points, and `raised` the exception if it reached `point`."""
 
     def __init__(self, point=None, kind=Exit):
         self.passed = []
@@ -57,7 +57,7 @@ class Interrupter:
         """Return the call's result, or its exception."""
         before = sys.gettrace(), sys.getprofile()
         gc.disable()  # Python discards an exception that arrives in a finalizer.
-        logging.disable()  # While it makes a record, `logging` discards an exception from `os.path` too.
+        logging.disable()  # While it creates a record, `logging` also discards exceptions from `os.path`.
         try:
             sys.setprofile(self._profile)
             sys.settrace(self._trace)

@@ -1,6 +1,6 @@
-"""Relays to a set of ports that can drop bytes silently, in either direction.
+"""A TCP relay for a set of ports that can silently drop bytes in either direction.
 
-Open and new connections hang, as they do behind a firewall's DROP rule. Each relay serves one client.
+Existing and new connections hang, as they would behind a firewall's DROP rule. Each relay serves one client.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from collections.abc import Mapping
 
 
 class LossyProxy:
-    """Runs on a thread of its own. `ports`: where each target is reached through this. A context manager."""
+    """A context manager that runs the relay on its own thread. `ports` has the relay's port for each target."""
 
     def __init__(self, targets: Mapping[int, int], host: str = "127.0.0.1", target_host: str = "127.0.0.1") -> None:
         self.ports: dict[int, int] = {}
-        # Set by the test; read before each piece is passed on.
+        # Set by the test, and checked before each chunk is forwarded.
         self.drops_requests = False
         self.drops_answers = False
         self._targets = targets
@@ -38,7 +38,7 @@ class LossyProxy:
         self._loop.close()
 
     def cut(self, *, requests: bool = True, answers: bool = True) -> None:
-        """Let what the client sends, what it is answered, or both vanish from now on."""
+        """Start dropping the client's requests, its responses, or both."""
         self.drops_requests, self.drops_answers = requests, answers
 
     def heal(self) -> None:
@@ -71,7 +71,10 @@ class LossyProxy:
             self._tasks.discard(task)
 
     async def _pump(self, source: asyncio.StreamReader, sink: asyncio.StreamWriter, drops: str) -> None:
-        """Pass on what comes. The end of one side ends the other, unless that vanishes as well."""
+        """Forward data in one direction.
+
+        When one side closes, close the other, unless that direction is being dropped.
+        """
         while data := await source.read(65536):
             if not getattr(self, drops):
                 sink.write(data)

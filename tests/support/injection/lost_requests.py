@@ -1,4 +1,4 @@
-"""Loses a client's connection to a real node at a chosen request."""
+"""Drops a client's connection to a real node at a chosen request."""
 
 import pytest
 
@@ -11,7 +11,7 @@ MARK = b"INSERT INTO schema_commit_mark"
 
 @pytest.fixture
 def lose(monkeypatch):
-    """Lose the next request that contains `text`, or only its answer, and then call `then`. Returns the requests."""
+    """Drop the next request that contains `text`, or only its response, and then call `then`. Return the requests."""
 
     def arrange(text, *, arrives, then=lambda connection: None, times=1):
         lost, doomed = [], set()

@@ -1,4 +1,4 @@
-"""Running the same story once for each durable step at which something is killed."""
+"""Repeats a scenario once for each durable step at which a process can be killed."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from pathlib import Path
 
 from clusters.loopback import Cluster
 
-# These runs mostly wait, so several go side by side, each with loopback addresses of its own.
+# These runs mostly wait, so several run concurrently, each with its own loopback addresses.
 _AT_ONCE = 8
-# More steps than any of these changes has.
+# More steps than any of the tested changes has.
 _MAX_STEPS = 48
 
 
 def at_steps(root: Path, run: Callable[[Cluster, int], bool], steps: Collection[int]) -> list[bool]:
-    """Call run(cluster, step) for each of these steps, side by side. Return what the calls return."""
+    """Call run(cluster, step) concurrently for each of these steps, and return the results."""
 
     def one(step: int) -> bool:
         with Cluster(root / str(step), block=100 + step) as cluster:
@@ -26,7 +26,7 @@ def at_steps(root: Path, run: Callable[[Cluster, int], bool], steps: Collection[
 
 
 def enumerate_steps(root: Path, run: Callable[[Cluster, int], bool], at_once: int = _AT_ONCE) -> int:
-    """Call run(cluster, step) for step 1, 2, … until one comes through unharmed (False); return that step."""
+    """Call run(cluster, step) for steps 1, 2, … until it returns False (no crash). Return that step."""
     for first in range(1, _MAX_STEPS, at_once):
         steps = range(first, first + at_once)
         for step, crashed in zip(steps, at_steps(root, run, steps), strict=True):

@@ -1,7 +1,7 @@
-"""localjuju's real model and agents on fake hosts, on a loop whose time jumps: dozens of runs a second.
+"""localjuju's real model and agents on fake hosts, with virtual time, so that dozens of runs take a second.
 
-Every hook is a short form of the pulse charm's: the leader records the units that it sees, and checks its leadership at
-some moment during the hook. A host can lose power at any moment, and takes time to boot and to be removed.
+Every hook is a simplified version of the pulse charm's: the leader records the units that it sees, and checks its
+leadership at some point during the hook. A host can lose power at any time, and takes time to boot and to be removed.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _CUT = -9
 
 
 class NoHost:
-    """What an agent asks of a host."""
+    """A fake with the subset of Host that an agent uses."""
 
     def __init__(self, machine: int, rng: random.Random, folder: Path) -> None:
         self.charm_folder = self.agent_socket = folder
@@ -68,12 +68,12 @@ class NoHost:
         return self._down is None or self._down.done()
 
     async def start(self, argv: list[str], environment: dict[str, str], folder: str) -> str:
-        """Return the unit's name in the place of a process."""
+        """Return the unit's name in place of a process."""
         return environment["unit"]
 
 
 class Run:
-    """One model with an agent for each unit. `failing` names a hook that fails at its end."""
+    """One model with an agent for each unit. `failing` names a hook that fails just before it exits."""
 
     def __init__(self, rng: random.Random, folder: Path) -> None:
         self._dice = rng
@@ -82,20 +82,20 @@ class Run:
         self.model = Model("run", ModelSettings(lease_seconds=_LEASE_SECONDS), asyncio.get_running_loop().time)
         self.app = self.model.add_app(APP, _charm(), {}, {})
         self.failing = ""
-        self.begun: list[str] = []  # Every hook, as it began: "unit name".
+        self.begun: list[str] = []  # Every hook that has started, as "unit name".
         self._agents: dict[str, Agent] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self.model.on_change = self._poke
 
     @property
     def members(self) -> list[str]:
-        """What stands in the app bag."""
+        """The members that are listed in the application databag."""
         (relation,) = self.model.relations.values()
         found: list[str] = json.loads(relation.bag(APP).content.get("members", "[]"))
         return found
 
     def busy(self) -> dict[str, str]:
-        """As the verb says it."""
+        """Return the result of the daemon's `busy` command."""
         try:
             Verbs(mock.Mock(model=self.model)).do_busy().send(None)
         except StopIteration as done:
@@ -120,11 +120,11 @@ class Run:
         cast(NoHost, agent.host).cut()
         await agents.stop(task)
         self.model.start_dying(unit)
-        await asyncio.sleep(self._dice.choice((0, 3)))  # For so long, goal-state still names it.
+        await asyncio.sleep(self._dice.choice((0, 3)))  # goal-state still lists the unit during this time.
         self.model.remove_unit(unit, orderly=False)
 
     def cut_power(self, units: Sequence[str] = ()) -> None:
-        """Of these, or of all."""
+        """Cut the power of these units, or of all units."""
         for name in units or tuple(self._agents):
             if name in self._agents:
                 cast(NoHost, self._agents[name].host).cut()
@@ -134,7 +134,7 @@ class Run:
 
     async def _run_and_remove(self, agent: Agent) -> None:
         await agent.run()
-        await asyncio.sleep(self._dice.uniform(0, 8))  # Its disk is removed, on a machine with other work.
+        await asyncio.sleep(self._dice.uniform(0, 8))  # Deleting the disk can be slow on a busy machine.
         self._agents.pop(agent.unit.name, None)
         self._tasks.pop(agent.unit.name, None)
         self.model.remove_unit(agent.unit, orderly=True)
@@ -166,7 +166,7 @@ class Run:
 
     @contextlib.contextmanager
     def going(self) -> Iterator[None]:
-        """While this lasts, agents run hooks of this run, and leases have their clock."""
+        """While the block runs, the agents run this run's hooks and the leases tick."""
 
         async def run(process: str, say: Any, seconds: float) -> int:
             agent = self._agents[process]

@@ -10,7 +10,7 @@ CHARM = Charm(
     name="pulse",
     summary="",
     peers={"peer": "peers"},
-    endpoints=("peer", "management"),  # The second is an extra binding: there is no relation of that name.
+    endpoints=("peer", "management"),  # The second is an extra binding, with no relation of that name.
     options={"level": {"type": "int", "default": 1}, "name": {"type": "string"}},
     actions={},
     folder=Path("/nowhere"),
@@ -20,7 +20,7 @@ CHARM = Charm(
 
 
 def add(model: Model, *extra: str, app: str = "app") -> Unit:
-    """A unit that is installed and whose agent runs."""
+    """Add a unit that is installed and has a running agent."""
     unit = model.add_unit(model.app(app), list(extra))
     model.enter_scope(unit)
     unit.alive = True

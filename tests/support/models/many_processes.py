@@ -1,7 +1,7 @@
-"""Several simulated processes in one thread, each with its own event loop and clocks, in a world whose time jumps.
+"""Several simulated processes in one thread, each with its own event loop and clocks, in virtual time.
 
-A process can be paused (its clocks run on), suspended (its monotonic clock stops too), or killed. Each clock has its
-own rate. The same calls always give the same run.
+A process can be paused (its clocks keep running), suspended (its monotonic clock stops too) or killed. Each clock has
+its own rate. The simulation is deterministic.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _RESOLUTION = 1e-6
 
 
 class World:
-    """True time, and what happens at which moment of it."""
+    """The true time, and the schedule of events."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -26,11 +26,11 @@ class World:
         self._order = itertools.count()
 
     def at(self, seconds: float, what: Callable[[], None]) -> None:
-        """Let this happen so much later."""
+        """Schedule an action after a delay."""
         heapq.heappush(self._events, (self.now + seconds, next(self._order), what))
 
     def run(self, seconds: float) -> None:
-        """Let everybody run for so long."""
+        """Run all processes for this long."""
         end = self.now + seconds
         while True:
             for process in self.processes:
@@ -45,7 +45,7 @@ class World:
                 heapq.heappop(self._events)[2]()
 
     def close(self) -> None:
-        """End every loop, after a moment in which what was cancelled can end."""
+        """Close every loop, after giving cancelled tasks a moment to finish."""
         for process in self.processes:
             process.begin_to_close()
         self.run(60)
@@ -54,7 +54,7 @@ class World:
 
 
 class Process:
-    """One process. `rate`: how fast its clocks go."""
+    """One simulated process. `rate` is the speed of its clocks."""
 
     def __init__(self, world: World, rate: float = 1.0, offset: float = 0.0) -> None:
         self.world = world
@@ -94,7 +94,7 @@ class Process:
             self.loop.run_forever()
 
     def next_moment(self) -> float:
-        """When it wants to run next, in true time."""
+        """Return the true time at which the process next needs to run."""
         if self.paused or self.dead:
             return float("inf")
         return self.world.now + max(self._delay() / self._rate, _RESOLUTION / 2)
@@ -106,7 +106,7 @@ class Process:
             self.loop.call_soon(task.cancel)
 
     def _is_something_due(self) -> bool:
-        """As asyncio reckons, to the last bit: a timer that it does not run would be waited for for ever."""
+        """Match asyncio's calculation exactly, or a timer that it does not consider due would be awaited forever."""
         end = self.loop.time() + _RESOLUTION
         return bool(self.loop._ready) or any(t.when() < end for t in self.loop._scheduled if not t.cancelled())
 

@@ -1,8 +1,8 @@
-"""Several units of the real charm over shared databags, with small models of Juju and controllerd.
+"""Several units of the real charm with shared databags, and small models of Juju and controllerd.
 
-The model of Juju has Juju's hazards. Each unit sees its peers join and depart at its own time, and goal-state is ahead
-of the events. Leadership moves at any moment, even to a unit that sees no peer yet. A hook may fail at its very end:
-its databag writes are lost, while its file and controllerd's reaction to that file remain.
+The Juju model reproduces Juju's hazards. Each unit sees its peers join and depart at different times, and goal-state
+runs ahead of the events. Leadership can move at any time, even to a unit that sees no peer yet. A hook may fail just
+before it exits: its databag writes are then lost, but its file and controllerd's reaction to that file remain.
 """
 
 import dataclasses
@@ -37,14 +37,14 @@ class HookFailed(Exception):
 
 @dataclasses.dataclass
 class Node:
-    """controllerd as decide() makes it act, as far as identities go."""
+    """A model of controllerd that follows decide(), limited to cluster identity."""
 
     cluster: str = ""
     founded: bool = False
 
 
 class Host:
-    """One unit: its machine, its databag as committed, and which peers it has been told of."""
+    """One unit: its machine, its committed databag, and the peers that it has seen."""
 
     def __init__(self, number: int, root: Path) -> None:
         self.number = number
@@ -69,14 +69,14 @@ class Host:
 
 
 class Model:
-    """The application: its units, what Juju means them to be, and the app bag."""
+    """The application: its units, Juju's goal state and the application databag."""
 
     def __init__(self) -> None:
         self.root = Path(tempfile.mkdtemp(prefix="hm-"))
         self.patch = pytest.MonkeyPatch()
         self.hosts: dict[int, Host] = {}
         self.dying: set[int] = set()
-        self.left: set[int] = set()  # Those of the dying that their peers do not see any more.
+        self.left: set[int] = set()  # Dying units that their peers no longer see.
         self.app_bag: dict[str, str] = {}
         self.published: list[AppBag] = []
         self.secrets: frozenset[testing.Secret] = frozenset()
@@ -87,7 +87,7 @@ class Model:
         self.raft_index = 0
         self._now: Host | None = None
         self._fail = False
-        # What a node does stands on the machine whether or not the hook that nudged it succeeds.
+        # A node's actions persist on the machine even if the hook that triggered them fails.
         self._act_on_reload = False
         self._patch_edges()
 
@@ -104,7 +104,7 @@ class Model:
         return number
 
     def force_remove(self, number: int) -> None:
-        """The unit is gone at once; its peers hear of it one by one."""
+        """Remove the unit immediately. Its peers are notified one at a time."""
         del self.hosts[number]
         self.dying.discard(number)
         self.left.discard(number)
@@ -119,7 +119,7 @@ class Model:
         return number in self.hosts and self.hosts[number].entered and number not in self.left
 
     def tell(self, observer: int, peer: int) -> bool:
-        """Deliver joined or departed of one peer to one unit. Return whether there was anything to tell."""
+        """Deliver one peer's joined or departed event to one unit. Return whether any event was pending."""
         sees = self.hosts[observer].sees
         if peer == observer or (peer in sees) == self.in_scope(peer):
             return False
@@ -175,7 +175,7 @@ class Model:
     # controllerd
 
     def node_acts(self, number: int) -> None:
-        """Do what decide() does for a node without an identity: found the cluster, join it, or wait."""
+        """Do what decide() does for a node without an identity: bootstrap the cluster, join it or wait."""
         host = self.hosts[number]
         now = host.conf
         if host.node.cluster or now is None or now.local_address is None:

@@ -1,8 +1,8 @@
-"""A model of Dqlite's raft, to check what a reader may conclude: terms, votes, logs and members, without time.
+"""An untimed model of Dqlite's Raft (terms, votes, logs and members), for checking what a reader may conclude.
 
-A seed decides the order of events. Messages are delivered late, twice, or never. Leaders are cut off, voted out and
-re-elected, hand over, and change the voters one at a time. Servers stop and start again. The model includes the
-knowledge of dbaccessor.network.raft_terms: the newest term that each server has received, by sender.
+A seed determines the order of events. Messages are delayed, duplicated or lost. Leaders are partitioned, deposed and
+re-elected, transfer leadership, and change the voters one at a time. Servers stop and restart. The model also includes
+what dbaccessor.network.raft_terms tracks: the newest term that each server has received, by sender.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ class Entry:
 
 @dataclass
 class Server:
-    """`base` is the length of the log when this was elected last, `downs` how often it stepped down, `starts` how often
-    it started again.
+    """One Raft server.
 
-    `heard` is the newest term of a message about entries that reached it since its start, or that it started with;
-    `led_by` has led it in `led`, the newest term of a leader's message.
+    `base` is the length of its log when it was last elected. `downs` counts how often it stepped down, and `starts` how
+    often it restarted. `heard` is the newest term in a replication message that it has received since it started, or
+    the term that it started with. `led` is the newest term in a message from a leader, and `led_by` is that leader.
     """
 
     number: int
@@ -57,7 +57,7 @@ class Server:
         self.state, self.named, self.votes = state, None, set()
 
     def restart(self, leaves_out: str = "") -> None:
-        """End, and start with what the files hold: term, vote and log."""
+        """Crash and restart with only the persistent state: term, vote and log."""
         self.turn("follower")
         self.starts += 1
         self.match, self.commit = {}, 1
@@ -65,7 +65,7 @@ class Server:
         self.led_by, self.led = None, 0
 
     def listen(self, message: Message, leaves_out: str = "") -> None:
-        """Let this message be read along, just before it is received."""
+        """Observe a message just before the server receives it."""
         if message.kind == "entries" or (message.kind == "have" and leaves_out != "acknowledgements"):
             self.heard = max(self.heard, message.term)
         if message.kind == "entries" and message.term > self.led:
@@ -75,7 +75,7 @@ class Server:
         if term > self.term:
             self.term, self.voted = term, None
             if self.state != "follower":
-                self.turn("follower")  # A follower keeps naming whom it named.
+                self.turn("follower")  # An existing follower keeps reporting the same leader.
 
 
 @dataclass(frozen=True)
@@ -90,7 +90,7 @@ class Message:
 
 
 class World:
-    """`acknowledged` are the writes that a client was told of."""
+    """The whole cluster. `acknowledged` holds the writes that were acknowledged to a client."""
 
     def __init__(self, seed: int, voters: int | None = None, leaves_out: str = "") -> None:
         self.random = random.Random(seed)
@@ -103,7 +103,7 @@ class World:
         self._cut_off: set[int] = set()
 
     def elect(self, server: Server, *voters: Server) -> None:
-        """Let these, which have lost their leader, elect this one in its next term."""
+        """Have the given voters, which have lost their leader, elect the given server in its next term."""
         for other in voters:
             other.turn("follower")
         self._stand(server, disrupts=False)
@@ -114,7 +114,7 @@ class World:
                 self._receive(server, self.messages.pop())
 
     def commit(self, leader: Server, entry: Entry, *others: Server) -> None:
-        """Let this leader add an entry, and these accept and acknowledge all that it has."""
+        """Have the leader append an entry, and the given followers accept and acknowledge its whole log."""
         leader.log.append(entry)
         for other in others:
             self._receive(other, self._entries(leader, other))
@@ -123,12 +123,12 @@ class World:
         assert leader.commit == len(leader.log)
 
     def deliver_entries(self, leader: Server, other: Server) -> None:
-        """Let this one accept all that the leader has, and its answer be lost."""
+        """Have a follower accept the leader's whole log, but drop its response."""
         self._receive(other, self._entries(leader, other))
         self.messages.pop()
 
     def happen(self) -> None:
-        """One thing or another."""
+        """Perform one random event."""
         server = self.random.choice(self.servers)
         rng = self.random.random()
         if rng < 0.002:
@@ -138,16 +138,16 @@ class World:
         elif rng < 0.04 and server.state != "leader":
             self._stand(server, disrupts=False)
         elif rng < 0.05 and server.named is not None and self.servers[server.named].state == "leader":
-            self._stand(server, disrupts=True)  # Its leader hands over.
+            self._stand(server, disrupts=True)  # Its leader transfers leadership to it.
         elif rng < 0.3 and server.named in self._cut_off - {server.number}:
-            server.turn("follower")  # It has not heard of its leader for long enough.
+            server.turn("follower")  # Its election timeout has expired.
         elif server.state == "leader" and rng < 0.6:
             self._lead(server)
         for _ in range(5):
             self._deliver()
 
     def _cut(self) -> None:
-        """Let a leader, and perhaps a friend with it, hear from nobody else; or everybody from everybody again."""
+        """Partition a leader, possibly with one other server, from the rest, or heal the existing partition."""
         leaders = [server.number for server in self.servers if server.state == "leader"]
         if self._cut_off or not leaders:
             self._cut_off = set()
@@ -255,7 +255,7 @@ class World:
         self._send("have", server, message.source, number=len(message.log))
 
 
-# For how many steps at the most a leader works on what is read.
+# The maximum number of steps that a leader spends executing a read.
 READING = 41
 
 
@@ -264,10 +264,10 @@ def quorum_size(voters: frozenset[int], leader: int) -> int:
 
 
 def read(world: World, leader: Server, leaves_out: str = "") -> Iterator[bool | None]:
-    """One read over a connection that this leader has just accepted; each step of it is one `next`.
+    """Simulate one read on a connection that this leader has just accepted, one step per `next`.
 
-    Yields None as long as it goes on, and last whether what it read had all that was acknowledged before it began. It
-    ends without that where it is not confirmed.
+    Yields None while the read is in progress. If the read is confirmed, it finally yields whether the result included
+    every write that was acknowledged before the read began.
     """
     reader = _Reader(world, leader, leaves_out)
     for server in world.servers:
@@ -280,7 +280,7 @@ def read(world: World, leader: Server, leaves_out: str = "") -> Iterator[bool | 
     must = set(world.acknowledged)
     parts = [reader.ask_the_voters(), reader.ask_the_leader()]
     if world.random.random() > 0.7:
-        # One that knows no term hears it from the voters before it asks the leader.
+        # A reader that knows no term learns it from the voters before it queries the leader.
         reader.forget()
         yield from parts.pop(0)
     while parts:
@@ -293,7 +293,7 @@ def read(world: World, leader: Server, leaves_out: str = "") -> Iterator[bool | 
 
 
 class _Reader:
-    """What somebody who reads knows. `guess` are the voters as they were told once, or others."""
+    """What a reader knows. `_guess` is its list of voters, which may be outdated or wrong."""
 
     def __init__(self, world: World, leader: Server, leaves_out: str) -> None:
         self.seen: set[int | None] = set()
@@ -309,7 +309,7 @@ class _Reader:
         self._voters: frozenset[int] = frozenset()
 
     def learn(self, server: Server) -> None:
-        """Hear from this one in which term the leader has led."""
+        """Learn from this server the latest term in which the leader has led it."""
         if server.led_by == self._leader.number:
             self._floor = max(self._floor, server.led)
 
@@ -340,7 +340,7 @@ class _Reader:
         voters = leader.voters
         for _ in range(random.randint(0, 3)):
             yield
-        # The read begins where it leads, and only there. With the first one in a term it waits for what its log had.
+        # The read only starts on a leader. The first read in a term waits until the leader's earlier entries commit.
         while self._leads() and leader.commit < leader.base and self._leaves_out != "waiting for its log":
             yield
         if self._leaves_out != "that it leads" and not self._leads():

@@ -1,8 +1,9 @@
 """`raft_model` with proxies and replicas. It runs the real `Indexes`, and the real rules of `local_reads.proof`.
 
-It adds what those depend on. Messages wait between a node and its proxy, in both directions. A leader stores its
-entries late, and loses them at a restart. As in libdqlite, it counts replicas only for the index that was just stored.
-What a local read shows counts as acknowledged from then on, so every later read of either kind must see it.
+It adds the details that those depend on. Messages are queued between a node and its proxy in both directions. A leader
+persists its entries late, and loses unpersisted ones on restart. As in libdqlite, it counts replicas only for the index
+that was just stored. Anything that a local read returns counts as acknowledged from then on, so every later read of
+either kind must see it.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ from models.raft_model import Entry, Message, Server, World
 
 @dataclass
 class Member(Server):
-    """`stored` is how much of its log a leader has written. `replica` is replaced when the node starts."""
+    """One member.
+
+    `stored` is how much of its log a leader has persisted. `replica` is replaced when the node starts.
+    """
 
     indexes: Indexes = field(default_factory=Indexes)
     inbox: list[Message] = field(default_factory=list)
@@ -57,7 +61,7 @@ def _on_the_wire(message: Message, most: int) -> protocol.Message:
 
 
 class ReplicaWorld(World):
-    """`pinned` has the numbers of the members that run the engine."""
+    """A cluster with replicas. `pinned` holds the numbers of the members that run our engine."""
 
     def __init__(self, seed: int, voters: int | None = None, leaves_out: str = "", pinned: Container[int] = ()) -> None:
         super().__init__(seed, voters, leaves_out)
@@ -101,7 +105,7 @@ class ReplicaWorld(World):
             replica += entries[len(replica) - first :]
 
     def replicate(self, leader: Member, entry: Entry, *others: Member) -> None:
-        """Let these store a new entry, and their acknowledgements pass the leader's proxy."""
+        """Have these members store a new entry, and pass their acknowledgements through the leader's proxy."""
         leader.log.append(entry)
         for other in others:
             message = self._entries(leader, other)
@@ -168,9 +172,9 @@ def _changes(replica: list[Entry]) -> list[frozenset[int]]:
 
 
 def read_locally(world: ReplicaWorld, own: Member, leader: Member) -> Iterator[bool | None]:
-    """Several reads through one attachment to the replica of `own`. Yields None for a step, and each read's verdict.
+    """Run several reads through one attachment to `own`'s replica. Yields None per step, and each read's verdict.
 
-    `leader` is any member: a program may have learned long ago that it leads.
+    `leader` can be any member, because a program's knowledge of the leader may be long out of date.
     """
     leaves_out, random, replica, starts = world.leaves_out, world.random, own.replica, own.starts
     if not (changes := _changes(replica)):

@@ -1,4 +1,4 @@
-"""Hypothesis strategies for the calls of a program for sqlite3, on the schema of `sqlite3_twins`."""
+"""Hypothesis strategies for the calls that a sqlite3 program makes, on the schema of `sqlite3_twins`."""
 
 import sys
 

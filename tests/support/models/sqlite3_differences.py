@@ -16,7 +16,7 @@ from models.sqlite3_twins import Mismatch
 
 
 class Difference(NamedTuple):
-    """In `example`, only the last call has a mismatch."""
+    """One documented difference. Only the last call in `example` has a mismatch."""
 
     explains: Callable[[Mismatch], object]
     example: list
@@ -27,7 +27,7 @@ def _sql(*statements):
 
 
 def _refused(pattern):
-    """Recognize an error of the stand-in."""
+    """Recognize an error from our drop-in replacement."""
     return lambda it: re.match(f"raises .*({pattern})", it.ours["result"])
 
 
@@ -64,7 +64,7 @@ def _has_failed_in_part(it):
 
 
 def _lose_leader(db, **_):
-    """Read what no replay can repeat, and lose the connection to the leader, if there is one."""
+    """Read something that a replay cannot reproduce, then drop the connection to the leader, if there is one."""
     db.execute("SELECT random() FROM item").fetchall()
     if session := getattr(db, "_session", None):
         (session._snapshot._route if session._snapshot else session._route).close_borrowed()

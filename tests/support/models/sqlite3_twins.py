@@ -1,4 +1,4 @@
-"""Makes the same calls on sqlite3 and on the stand-in, and reports all that a program could tell apart."""
+"""Makes the same calls on sqlite3 and on our drop-in replacement, and reports every observable difference."""
 
 import contextlib
 import sqlite3
@@ -27,7 +27,7 @@ _COUNTERS = "[*sqlite3.Cursor(db).execute('SELECT last_insert_rowid(), changes()
 
 @dataclass(frozen=True)
 class Mismatch:
-    """A call, and all that was observed after it on both sides. `aspect` is one observation that differs."""
+    """A call and everything observed after it on both sides. `aspect` is one observation that differs."""
 
     call: str
     aspect: str
@@ -96,7 +96,7 @@ class Twins(contextlib.ExitStack):
         self.ours = self.enter_context(contextlib.closing(Side(stand_in, options, **cluster)))
 
     def call(self, number, call):
-        """Return the mismatches after a call, which is a Python expression, or a function of the same names."""
+        """Return the mismatches after a call, which is a Python expression or a function that takes the same names."""
         theirs = self.theirs.observe(number, call)
         ours = self.ours.observe(number, call)
         return [
@@ -106,7 +106,7 @@ class Twins(contextlib.ExitStack):
         ]
 
     def copy_counters(self, number):
-        """Give the stand-in the counters of sqlite3, so that the comparison can go on after a known difference."""
+        """Copy sqlite3's counters to our side, so that the comparison can continue after a known difference."""
         ((rowid, changes),) = eval(_COUNTERS, {"sqlite3": self._reference, "db": self.theirs.connections[number]})
         ours = self.ours.connections[number]
         ours._transactions.counters.last_rowid = LastRowid(Result(rowid, 1))
@@ -120,7 +120,7 @@ def _block(db, sql):
 
 
 def _evaluate(expression, names):
-    """Return the value or the error as text, which unlike `==` tells 1 from 1.0."""
+    """Return the value or the error as a string, which unlike `==` distinguishes 1 from 1.0."""
     module = names["sqlite3"]
     try:
         return repr(_plain(module, expression(**names) if callable(expression) else eval(expression, names)))

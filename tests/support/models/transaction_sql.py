@@ -1,14 +1,14 @@
-"""The schema and the statements of `transaction_twins`.
+"""The schema and the statements for `transaction_twins`.
 
-A value that two runs of a statement need not agree on is *made up*. It is always in a column `made`, beside a `label`
-that names this one making of it. In a statement, `:label` is a text that no other statement gets.
+A non-deterministic value is called *made up* here. It is always stored in a `made` column, next to a `label` that
+identifies the evaluation that produced it. In a statement, `:label` is a string that is unique to that statement.
 """
 
 import random
 from typing import NamedTuple
 
 LARGEST_ROWID = 2**63 - 1
-# Each gets a table with this default, a view, and a trigger. 'localtime' differs because the members have another zone.
+# Each gets a table with this default, a view and a trigger. 'localtime' differs because of the members' time zone.
 _MAKERS = {
     "number": "random()",
     "bytes": "randomblob(6)",
@@ -112,7 +112,7 @@ _QUERIES = (
     "SELECT rowid, highlight(search, 0, '[', ']') FROM search WHERE search MATCH 'a' ORDER BY rowid",
     "SELECT :label AS label, value AS made FROM view_{name}",
 )
-# These rarely fail, and make nothing up.
+# These are deterministic and rarely fail.
 _PLAIN_WRITES = (
     "INSERT INTO item (name, anything) VALUES (:label, :value)",
     "INSERT INTO item (name, size) VALUES (:label, :size), (NULL, 3) RETURNING *",
@@ -140,7 +140,8 @@ _PLAIN_WRITES = (
     "INSERT INTO crowded (label) VALUES (:label)",
     "DELETE FROM crowded",
     "INSERT INTO default_{name} VALUES (:label, 7)",
-    # The row depends on the index that the planner takes, which depends on the statistics that a connection has read.
+    # The row depends on the index that the planner picks, which depends on the statistics that the connection has
+    # loaded.
     "INSERT INTO drawn SELECT :label, id FROM skew WHERE a = 0 AND b = 0 LIMIT 1 RETURNING label, made",
     "REPLACE INTO owner VALUES (100 + :id)",
 )
@@ -163,7 +164,7 @@ _MADE_UP_WRITES = (
     "INSERT OR IGNORE INTO owner VALUES (1); INSERT INTO owned VALUES (1, :label)",
     "UPDATE clock SET serial = :label; DELETE FROM owner",
 )
-# These fail often, or are of a kind that only the leader runs.
+# These often fail, or can only run on the leader.
 _OTHERS = (
     "INSERT {conflict} INTO item (name, size) VALUES (:label, 1), (:name, :size)",
     "UPDATE {conflict} item SET size = size + 85",
@@ -208,14 +209,14 @@ class Step(NamedTuple):
 
 
 class Author:
-    """Writes random statements."""
+    """Generates random statements."""
 
     def __init__(self, choose: random.Random):
         self._choose = choose
         self._labels = 0
 
     def transaction(self):
-        """Return a transaction's steps. About half of the transactions have only what a replica can run."""
+        """Return a transaction's steps. About half of the transactions can run entirely on a replica."""
         kinds = {_QUERIES: 3, _PLAIN_WRITES: 6, _SAVEPOINTS: 2, _SERIES: 0.5}
         if self._choose.random() < 0.5:
             kinds |= {_MADE_UP_WRITES: 4, _OTHERS: 2}

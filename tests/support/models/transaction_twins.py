@@ -1,7 +1,7 @@
-"""Runs the same random transactions on sqlite3 and on a cluster, with a schema that makes values up.
+"""Runs the same random transactions on sqlite3 and on a cluster, with a schema that has non-deterministic values.
 
-All that is not made up must equal sqlite3's. A made-up value must stay what it was when it was first seen: in
-RETURNING, in `lastrowid`, in a query of its transaction, and for other connections after the commit.
+Every deterministic value must equal sqlite3's. A non-deterministic value must never change once it has been seen: in
+RETURNING, in `lastrowid`, in a query in its transaction, or by other connections after the commit.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ _SHOWN_STEPS = 40
 
 
 async def _start_watches(arguments):
-    """Their triggers stay, and give each change a random tag."""
+    """Start watches. Their triggers remain, and give each change a random tag."""
     async with await dbaccessor.connect_async(**arguments) as database:
         for table in ("item", "tag", "default_instant"):
             await database.watch(table).start()
@@ -83,7 +83,7 @@ class TransactionTwins(contextlib.ExitStack):
         self._theirs.executescript(transaction_sql.SCHEMA)
         drops = "".join(f'DROP {kind} "{name}";' for kind, name in self._remote.execute(_OBJECTS))
         try:
-            with mock.patch.dict(os.environ, TZ=MEMBERS_ZONE):  # In another zone, 'localtime' would be refused.
+            with mock.patch.dict(os.environ, TZ=MEMBERS_ZONE):  # In another zone, 'localtime' would be rejected.
                 time.tzset()
                 self._remote.executescript(f"BEGIN; {drops} {transaction_sql.SCHEMA} COMMIT")
         finally:
@@ -104,7 +104,7 @@ class TransactionTwins(contextlib.ExitStack):
         if self._like_sqlite3:
             self._require(self._ours.in_transaction == self._theirs.in_transaction, "in_transaction differs")
         if self._like_sqlite3 and self._theirs.in_transaction and self._choose.random() < 0.5:
-            # A deferred foreign key may have refused the commit. The program can repair that, and commit again.
+            # A deferred foreign key may have failed the commit. The program can fix that and commit again.
             self._compare(self._ours, Step("DELETE FROM part", {}))
             self._compare(self._ours, Step("COMMIT", {}))
         self._trail.append("rollback()")
@@ -120,7 +120,7 @@ class TransactionTwins(contextlib.ExitStack):
         if step.sql == transaction_sql.PYTHON_QUERY:
             is_refused = (
                 ours.get("error") == "NotSupportedError"
-            )  # It is refused once the transaction is on the leader.
+            )  # It is rejected once the transaction is on the leader.
             self.counts["refused Python queries" if is_refused else "Python queries"] += 1
             if is_refused:
                 return
@@ -131,7 +131,7 @@ class TransactionTwins(contextlib.ExitStack):
         self._require(ours == theirs, f"sqlite3: {theirs!s:.2000}\ncluster: {ours!s:.2000}\nerrors: {message}")
 
     def _run(self, db, step):
-        """Return what the program sees. Values are given as text, which unlike `==` tells 1 from 1.0."""
+        """Return what the program sees. Values are strings, which unlike `==` distinguish 1 from 1.0."""
         try:
             cursor = (db.executemany if isinstance(step.parameters, list) else db.execute)(*step)
             rows = [tuple(row) for row in cursor.fetchall()]

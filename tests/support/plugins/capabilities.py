@@ -1,7 +1,7 @@
-"""Skips a test that needs more than this machine or user has, and names the reason.
+"""Skips tests that need a capability that this machine or user lacks, and reports the reason.
 
-A test has the marker `needs("root")`, or its support code calls `require`. The full scripts/test sets
-HA_CONTROLLER_REQUIRE_ALL, and such a test then fails instead.
+A test either has a marker such as `needs("root")`, or its support code calls `require`. A full scripts/test run sets
+HA_CONTROLLER_REQUIRE_ALL, which makes such a test fail instead.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ STRICT_VARIABLE = "HA_CONTROLLER_REQUIRE_ALL"
 
 
 def require(*capabilities: str) -> None:
-    """End the test unless all of these are there.
+    """Skip or fail the test unless all of these capabilities are available.
 
     - `root`: root, who can also become other users.
     - `localjuju`: namespaces of any kind, even if only inside a user namespace.
@@ -32,7 +32,7 @@ def require(*capabilities: str) -> None:
 
 
 def report_missing(capability: str, reason: str) -> NoReturn:
-    """Skip the test, or fail it where nothing may be missing."""
+    """Skip the test, or fail it if HA_CONTROLLER_REQUIRE_ALL is set."""
     if os.environ.get(STRICT_VARIABLE):
         pytest.fail(f"needs {capability}: {reason}", pytrace=False)
     pytest.skip(f"needs {capability}: {reason}")

@@ -1,7 +1,7 @@
-"""Runs the tests of pytest in forks of its process, `--forks N` at a time: hooks that a folder's conftest.py imports.
+"""pytest hooks that run tests in forks of the pytest process, `--forks N` at a time. A conftest.py imports them.
 
-Thousands of small tests take as long to import and collect as to run. The workers of xdist each collect all of them.
-Here they are collected once. Each fork takes the tests of one file after another, and sends its reports.
+Thousands of small tests take as long to import and collect as to run, and every xdist worker collects all of them. Here
+they are collected once. Each fork then takes one file of tests at a time, and sends its reports back.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from multiprocessing.connection import Connection, wait
 import pytest
 from _pytest.junitxml import xml_key
 
-_NUMBER_BYTES = 2  # So many files fit into a pipe at once.
+_NUMBER_BYTES = 2  # Small enough for the numbers of all files to fit in a pipe.
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -23,11 +23,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_runtestloop(session: pytest.Session) -> bool | None:
-    """Replace pytest's own loop, if there are forks to make and tests to run."""
+    """Replace pytest's own loop if forks were requested and there are tests to run."""
     count = session.config.option.forks
     if not count or session.testsfailed or session.config.option.collectonly:
         return None
-    session.config.pluginmanager.getplugin("terminalreporter").showfspath = False  # Files take turns.
+    session.config.pluginmanager.getplugin("terminalreporter").showfspath = False  # Reports are interleaved.
     session.config._tmp_path_factory.getbasetemp()  # The forks share it.
     files = [list(items) for _, items in itertools.groupby(session.items, key=lambda item: item.path)]
     queue, end = os.pipe()
@@ -40,7 +40,8 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
         while forks.running:
             forks.hear()
             if session.shouldfail or session.shouldstop:
-                os.read(queue, len(files) * _NUMBER_BYTES)  # Each fork ends with its present file.
+                # Drain the queue, so each fork stops after its current file.
+                os.read(queue, len(files) * _NUMBER_BYTES)
     finally:
         os.close(queue)
         forks.end()
@@ -50,13 +51,13 @@ def pytest_runtestloop(session: pytest.Session) -> bool | None:
 
 
 def _taken(queue: int, files: Sequence[Sequence[pytest.Item]]) -> Iterator[pytest.Item]:
-    """Yield tests, and take another file whenever one is through."""
+    """Yield tests, taking the next file from the queue whenever one is finished."""
     while number := os.read(queue, _NUMBER_BYTES):
         yield from files[int.from_bytes(number)]
 
 
 class _Forks:
-    """The forks that run, and the test that each began last."""
+    """The running forks, and the last test that each one started."""
 
     def __init__(self, session: pytest.Session) -> None:
         self.running: dict[Connection, multiprocessing.Process] = {}
@@ -71,7 +72,7 @@ class _Forks:
         self.running[ours] = process
 
     def hear(self) -> None:
-        """Pass on what the forks report. One that ends before its tests do has failed the last one."""
+        """Relay the forks' reports. If a fork exits before finishing its tests, its last test fails."""
         hook, config = self._session.config.hook, self._session.config
         for connection in wait(list(self.running)):
             try:
@@ -96,7 +97,7 @@ class _Forks:
 
 
 class _Reporter:
-    """Sends what happens in a fork."""
+    """Sends a fork's reports to the parent."""
 
     def __init__(self, config: pytest.Config, connection: Connection) -> None:
         self._config = config
@@ -110,7 +111,7 @@ class _Reporter:
 
 
 def _run(session: pytest.Session, number: int, items: Iterator[pytest.Item], connection: Connection) -> None:
-    """Run the tests in a fork, with output and temporary folders of its own."""
+    """Run tests in a fork, with its own output and temporary directories."""
     config = session.config
     for plugin in (config.pluginmanager.getplugin("terminalreporter"), config.stash.get(xml_key, None)):
         if plugin is not None:

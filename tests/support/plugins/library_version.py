@@ -14,16 +14,16 @@ _ADVISORY = (
     if native.load().pinned
     else advisories.for_libdqlite(native.load().version)
 )
-# What every member logs about this library when it starts.
+# The warnings that every member logs about this library at startup.
 WARNINGS = [str(warning) for warning in (None if native.load().pinned else UNPATCHED, _ADVISORY) if warning]
 
-# Older ones keep it on their heap: nobody sees how long a log is, and they survive it.
+# Older versions keep it on the heap, where the log's length is invisible, but they survive a long log.
 wal_index_in_files = pytest.mark.skipif(IS_OLD, reason="this libdqlite does not keep its wal-index in files")
 
-# 1.18.1, which calls itself 1.18.0, can do nothing about a query of seconds.
+# 1.18.1, which reports itself as 1.18.0, cannot do anything else during a slow query.
 queries_on_threads = pytest.mark.skipif(IS_OLD, reason="this libdqlite runs queries on the loop that answers everybody")
 
-# 1.18.1 hands out an empty one.
+# 1.18.1 returns an empty database.
 missing_databases_refused = pytest.mark.skipif(IS_OLD, reason="this libdqlite dumps a database that is not there")
 
 returning = pytest.mark.skipif(IS_OLD, reason="this libdqlite cannot run RETURNING")

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-# Runs a program as a shell's child. As a child of this Python, it would count as a worker, and its member would linger.
+# Runs a program as a shell's child. A direct child of this Python would count as a worker, and its member would linger.
 SHELL = ("sh", "-c", '"$@"; exit $?', "sh")
 _END_SECONDS = 20
 
@@ -48,8 +48,8 @@ def send(folder: Path, number: int) -> None:
 
 
 def kill(folder: Path) -> None:
-    """Kill these members, and wait until they have released their locks. A program that lives starts a new one."""
-    from dbaccessor.support import linux  # Programs on released versions import this module, and lack that one.
+    """Kill these members, and wait until they have released their locks. A running program starts a new member."""
+    from dbaccessor.support import linux  # Imported late because programs on releases without it import this module.
 
     while pids := below(folder):
         for pid in pids:
@@ -59,7 +59,7 @@ def kill(folder: Path) -> None:
 
 
 def require_none(folder: Path, seconds: float = _END_SECONDS) -> None:
-    """Wait until these members have ended by themselves. Otherwise kill them, and fail."""
+    """Wait for these members to exit on their own. Otherwise kill them and fail."""
     deadline = time.monotonic() + seconds
     while (left := below(folder)) and time.monotonic() < deadline:
         time.sleep(0.02)
@@ -68,7 +68,7 @@ def require_none(folder: Path, seconds: float = _END_SECONDS) -> None:
 
 
 def abort_at_a_crash() -> None:
-    """Let a test's program die when its member crashes. Otherwise the restart would hide the crash from the test."""
+    """Make a test's program abort when its member crashes. Otherwise the restart would hide the crash from the test."""
 
     def look(record: logging.LogRecord) -> bool:
         if "Fatal Python error" in record.getMessage():
@@ -77,11 +77,11 @@ def abort_at_a_crash() -> None:
         return True
 
     logging.getLogger("dbaccessor.standalone.program.supervisor").addFilter(look)
-    logging.getLogger("dbaccessor.embedded.keeper").addFilter(look)  # Its name in a program of 0.4.0.
+    logging.getLogger("dbaccessor.embedded.keeper").addFilter(look)  # The logger's name in version 0.4.0.
 
 
 def _is_member(pid: int) -> bool:
-    """The launcher leads its session, and the member does not."""
+    """Distinguish a member from its launcher, which is a session leader."""
     with contextlib.suppress(ProcessLookupError):
         return os.getsid(pid) != pid
     return False

@@ -1,4 +1,4 @@
-"""How worker processes share out long tests: hooks of pytest, which the conftest.py of such a folder imports."""
+"""pytest hooks that distribute long tests among worker processes. A directory's conftest.py imports them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from xdist.scheduler import LoadScopeScheduling
 
-# Files whose tests share a deployment, and what it is. A process that runs one of them runs them all.
+# Maps test files to the deployment that they share. A process that runs one of a group's files runs them all.
 _SHARED = {
     "test_charm_api_certificate.py": "three units",
     "test_charm_hooks.py": "three units",
@@ -32,10 +32,10 @@ class Scheduler(LoadScopeScheduling):
 
 
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> Scheduler | None:
-    """Replace xdist's default way of distributing tests, and no other one that was asked for."""
+    """Replace xdist's default scheduler, but not one that was explicitly requested."""
     return Scheduler(config, log) if config.getoption("dist") == "load" else None
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Begin with the slow tests: the short ones then fill up what is left of the time."""
+    """Run the slow tests first, so that the short ones can fill the remaining time."""
     items.sort(key=lambda item: item.get_closest_marker("slow") is None)

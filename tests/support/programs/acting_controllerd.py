@@ -1,11 +1,11 @@
-"""controllerd with its own work under leases: `acting_controllerd.py FOLDER PLAN ARGUMENTS…`.
+"""controllerd with extra workers that act under leases: `acting_controllerd.py FOLDER PLAN ARGUMENTS…`.
 
-The plan is JSON. `managers` lists the ids that take part, and `seconds` is the duration of the lease `act`. `keys` is
-the number of leases that callers compete for, and `wall` says how far the managers' wall clocks are ahead.
+The plan is JSON. `managers` lists the participating ids, and `seconds` is the duration of the `act` lease. `keys` is
+the number of leases that callers compete for, and `wall` specifies how far ahead the managers' wall clocks are.
 
-The holder of `act` acts every few milliseconds. It appends the time before its responsibility check to a file of its
-process, and inserts a row through its fence. Callers claim, extend, revoke and wait in any order, and record each time
-at which their check passed. They stop when FOLDER/enough exists.
+The holder of `act` acts every few milliseconds. It appends the time just before its responsibility check to a
+per-process file, and inserts a row through its fence. Callers claim, extend, revoke and wait in any order, and record
+each time at which their check passed. They stop when FOLDER/enough exists.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ CALLER_SECONDS = 2.0
 
 
 class History:
-    """What this process did, one line each, written before anything follows from it."""
+    """This process's actions, one per line. Each line is written before the action has any effect."""
 
     def __init__(self, folder: Path, own: str) -> None:
         self._file = (folder / f"done-{own}-{os.getpid()}.jsonl").open("a", buffering=1)
@@ -100,7 +100,7 @@ class Actor:
 
 
 class Callers:
-    """One for each key: does one thing after another with it."""
+    """One caller per key, each performing a sequence of operations on its lease."""
 
     def __init__(self, manager: Manager, count: int, history: History, enough: Path) -> None:
         self._manager = manager
@@ -132,7 +132,7 @@ class Callers:
                 await asyncio.sleep(0.1)
 
     async def _hold(self, mine: Responsibility, rng: random.Random) -> None:
-        """Act under it for a while, extend it perhaps, and give it up, or let it be lost."""
+        """Act under the lease for a while, possibly extend it, and then release it or let it lapse."""
         self._history.count("claimed")
         try:
             for _ in range(rng.randrange(1, 40)):
@@ -154,13 +154,13 @@ class Callers:
 
 def manager_of(get: Getter) -> Manager:
     manager = get(manifolds.LEASES, Manager)
-    with contextlib.suppress(ValueError):  # Known already, since this manifold was started before.
+    with contextlib.suppress(ValueError):  # Already registered, because this manifold was restarted.
         manager.namespaces.add(NAMESPACE)
     return manager
 
 
 def with_work(table: Manifolds, plan: dict[str, Any], history: History, enough: Path) -> Manifolds:
-    """Return the table with the trial's manifolds."""
+    """Return the table with the test's manifolds added."""
 
     def flag(get: Getter) -> Worker:
         manager_of(get)

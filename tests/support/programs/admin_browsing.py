@@ -90,7 +90,7 @@ def count_queries():
 
 
 def browse(browser):
-    """Each page follows a write, because that is when the replica lags."""
+    """Load the admin pages. Each page follows a write, because that is when the replica lags."""
     deadline = time.monotonic() + 60
     counts.clear()
     while not counts["local"]:

@@ -1,4 +1,4 @@
-"""Writes agent.conf: `python -m programs.agent_conf_writer PATH NUMBER`, or without a number for ever."""
+"""Writes agent.conf: `python -m programs.agent_conf_writer PATH NUMBER`. Without a number, it rewrites forever."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def add(file: AgentConfFile, number: str) -> None:
 
 
 def rewrite(file: AgentConfFile) -> None:
-    """Replace all addresses, by few and by many."""
+    """Replace all addresses, with short and long lists."""
     for n in itertools.count():
         many = [HostPort(f"10.2.{n % 200}.{m}", 17070) for m in range(1, 2 + n % 40)]
         file.update(lambda c, many=many: agent_conf.with_servers(c, [(one,) for one in many]))

@@ -1,9 +1,9 @@
-"""Many agents in one process, and a watcher of their files. It is started in the network of a localjuju run.
+"""Runs many agents in one process and watches their files. Start it in the network of a localjuju run.
 
-    python agent_fleet.py FOLDER
+Usage: `python agent_fleet.py FOLDER`
 
-Each `FOLDER/<tag>/agent.conf` is an agent. `FOLDER/dead.json` lists the addresses at which certainly no controller
-serves now. `FOLDER/fleet.json` gets the observations, with every violated invariant under `broken`.
+Each `FOLDER/<tag>/agent.conf` defines an agent. `FOLDER/dead.json` lists the addresses where no controller can
+currently be serving. Observations are written to `FOLDER/fleet.json`, with every violated invariant under `broken`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _POLL_SECONDS = 0.1
 
 
 class AgentState(msgspec.Struct):
-    """One agent: where it is connected ("": nowhere) for the how manieth time, what its file says, its changes."""
+    """One agent's current address ("" if disconnected), the addresses in its file, and its counters."""
 
     address: str = ""
     connections: int = 0
@@ -34,7 +34,7 @@ class AgentState(msgspec.Struct):
 
 
 class Fleet(msgspec.Struct):
-    """What the process shows of all of them."""
+    """The process's report on all agents."""
 
     agents: dict[str, AgentState] = {}
     broken: list[str] = []
@@ -42,7 +42,7 @@ class Fleet(msgspec.Struct):
 
 
 class Watcher:
-    """Looks at all files again and again, and reads each that is another one than before."""
+    """Polls all agent files, and rereads those that have changed."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -59,7 +59,7 @@ class Watcher:
                 group.create_task(agent.run())
             while True:
                 dead = frozenset(msgspec.json.decode((self._folder / "dead.json").read_bytes(), type=list[str]))
-                # Without yielding: a hundred turns of a loop that is busy with handshakes would take seconds.
+                # Do not yield here: a hundred iterations of a loop that is busy with handshakes would take seconds.
                 for tag in self._paths:
                     self._poll(tag, dead)
                 self._fleet.looks += 1
@@ -68,7 +68,7 @@ class Watcher:
 
     def _poll(self, tag: str, dead: frozenset[str]) -> None:
         seen = self._fleet.agents[tag]
-        with self._paths[tag].open() as file:  # Both of one moment.
+        with self._paths[tag].open() as file:  # Stat and read the same version of the file.
             about = os.fstat(file.fileno())
             mark = about.st_ino, about.st_mtime_ns, about.st_size
             if mark != self._marks.get(tag):

@@ -1,9 +1,9 @@
-"""One controller as agents see it, in a process that can be killed: the real API server over a file of the test.
+"""A killable controller as agents see it: the real API server, backed by a file that the test controls.
 
-    python -m programs.api_controller FOLDER ID ADDRESS PORT
+Usage: `python -m programs.api_controller FOLDER ID ADDRESS PORT`
 
-`FOLDER/tls-ID` has its certificate. `FOLDER/world.json` has the state that all controllers share: the published list,
-the agents' passwords, the epoch of each controller, and whether there is a quorum.
+`FOLDER/tls-ID` contains its certificate. `FOLDER/world.json` holds the state that all controllers share: the published
+list, the agents' passwords, each controller's epoch, and whether there is a quorum.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _POLL_SECONDS = 0.02
 
 
 class World(msgspec.Struct, kw_only=True):
-    """What all controllers know."""
+    """The state that all controllers share."""
 
     published: list[list[str]] = []
     secrets: dict[str, str] = {}
@@ -111,7 +111,7 @@ async def _nothing() -> Any:
 
 
 class Controllers:
-    """Starts and kills such processes. A context manager that ends what it started."""
+    """Starts and kills controller processes. A context manager that stops whatever it started."""
 
     def __init__(self, folder: Path, block: int = 78) -> None:
         self.folder = folder
@@ -134,7 +134,7 @@ class Controllers:
         return set(self._processes)
 
     def start(self, n: int, *, at: str = "") -> None:
-        """Start controller `n` at a new address, and wait until it takes connections."""
+        """Start controller `n` at a new address, and wait until it accepts connections."""
         self._hosts += 1
         address = at or f"127.{self.block}.{(os.getpid() + self._hosts // 250) % 250}.{self._hosts % 250 + 1}:17070"
         if not (self.folder / f"tls-{n}").exists():
@@ -146,7 +146,7 @@ class Controllers:
         self._processes[n] = preloaded.start("programs.api_controller", words, preloaded.environment(), (0, 1, 2))
 
     def wait_for(self, n: int, seconds: float = 30) -> None:
-        """Until the process listens. Blocks."""
+        """Block until the process is listening."""
         host, _, port = self.addresses[n].rpartition(":")
         deadline = time.monotonic() + seconds
         while True:
@@ -164,7 +164,7 @@ class Controllers:
         process.wait()
 
     def publish(self, *numbers: int) -> None:
-        """Publish the list of these controllers, at the addresses they have now."""
+        """Publish the list of these controllers with their current addresses."""
         self.world.published = [[self.addresses[n]] for n in numbers]
         self.write()
 
@@ -179,7 +179,7 @@ class Controllers:
 def write_agent_conf(
     path: Path, tag: str, cacert: str, addresses: list[str], password: str, key: str = "apipassword", *, more: str = ""
 ) -> Path:
-    """Write an agent's first agent.conf. `key`: which password it is; `more`: further lines."""
+    """Write an agent's initial agent.conf. `key` is the password's key, and `more` adds further lines."""
     indented = "".join(f"  {line}\n" for line in cacert.splitlines())
     listed = "".join(f"- {address}\n" for address in addresses)
     head = f"# format 2.0\ntag: {tag}\ncacert: |\n{indented}apiaddresses:\n{listed}"

@@ -1,6 +1,6 @@
 """An API client that reconnects, reads and writes in an endless loop: `python api_load.py DATA STATE`.
 
-DATA is the folder of a registered client. A second client connects as python-libjuju does: by address, with the same
+DATA is the directory of a registered client. A second client connects as python-libjuju does: by address, with the same
 trusted authorities, and without a server name. STATE gets a `LoadReport` after each round.
 """
 
@@ -18,11 +18,11 @@ from controller.api import scopes
 from controller.api.client.client import Client
 from controller.api.client.store import Store
 
-KEY = "local-provider"  # Any setting that may have many values.
+KEY = "local-provider"  # Any setting that accepts many different values.
 
 
 class LoadReport(msgspec.Struct):
-    """What happened so far. `authorities` has the signer of the certificate at each address, as seen last."""
+    """The results so far. `authorities` maps each address to the signer of the last certificate seen there."""
 
     rounds: int = 0
     problems: list[str] = []

@@ -1,8 +1,8 @@
 """controllerd that kills itself: `-m programs.crashing_controllerd FILE K CONSTANTS ARGUMENTS…`.
 
-It counts the durable steps (calls of fsync) from the moment FILE is first about to be written, and sends itself SIGKILL
-in place of the K-th. So each moment between two steps on disk can be reached, and nothing is cleaned up after it.
-`hurried` describes the constants.
+It counts durable steps (fsync calls), starting just before FILE is first written, and sends itself SIGKILL instead of
+performing step K. This can reach every state between two steps on disk, with no cleanup afterwards. See `hurried` for
+the constants.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from programs import hurried
 
 
 def main(trigger: str, limit: int, arguments: list[str]) -> int:
-    steps = -1  # Below zero: the file was not touched yet.
+    steps = -1  # Negative until the file is first touched.
     real_fsync, real_replace = os.fsync, files.replace
 
     def fsync(descriptor: int) -> None:

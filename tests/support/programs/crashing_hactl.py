@@ -1,4 +1,4 @@
-"""hactl that kills itself in place of its K-th fsync: `-m programs.crashing_hactl K ARGUMENTS…`."""
+"""hactl that kills itself instead of performing its K-th fsync: `-m programs.crashing_hactl K ARGUMENTS…`."""
 
 from __future__ import annotations
 

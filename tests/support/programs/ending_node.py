@@ -1,6 +1,6 @@
-"""Runs a program whose node ends for good as soon as a file exists: ending_node.py FILE MODULE ARGUMENTS…
+"""Runs a program whose node stops permanently as soon as a file exists: ending_node.py FILE MODULE ARGUMENTS…
 
-The file is then deleted, so that the node of the next process lives on.
+The file is then deleted, so that the next process's node is unaffected.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""controllerd or hactl with other constants than its own: `-m programs.hurried controllerd|hactl JSON ARGUMENTS…`.
+"""controllerd or hactl with overridden constants: `-m programs.hurried controllerd|hactl JSON ARGUMENTS…`.
 
-`constants` names them as "controller.domain.pruner._EVERY_SECONDS", and the default of a parameter as
-"dbaccessor.member.node_manager.NodeManager.stop.limit_seconds": for tests that would only wait for them. `packages` are
-folders with plugins, which are found as in site-packages.
+This lets tests avoid needless waiting. In `constants`, a constant is named like
+"controller.domain.pruner._EVERY_SECONDS", and a parameter's default like
+"dbaccessor.member.node_manager.NodeManager.stop.limit_seconds". `packages` lists directories of plugins, which are
+discovered as if they were in site-packages.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from controller import cli, daemon
 
 
 def change(name: str, value: float) -> None:
-    """Raises AttributeError, KeyError or TypeError where the product has no such constant (any more)."""
+    """Apply the overrides. Raises AttributeError, KeyError or TypeError if a constant does not exist."""
     place, _, last = name.rpartition(".")
     owner = pkgutil.resolve_name(place)
     if isinstance(owner, FunctionType):

@@ -1,8 +1,8 @@
-"""Processes that hold leases on a real Dqlite cluster, beside its nodes. Tests can kill, pause and stop them.
+"""Processes that hold leases on a real Dqlite cluster, separate from its nodes. Tests can kill, pause and stop them.
 
-Run as a program (`lease_holder.py JSON`), this is one such process: the real lease manager, flag and engine. Its worker
-acts every few milliseconds while it is responsible. Each act appends the time before the responsibility check to a
-file, and inserts a row through the fence.
+`lease_holder.py JSON` runs one such process, with the real lease manager, flag and engine. Its worker acts every few
+milliseconds while it is responsible. Each act appends the time just before the responsibility check to a file, and
+inserts a row through the fence.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ from system import preloaded
 KEY = Key("singular-controller", "m", "m")
 MODEL = "model-m"
 ACT_SECONDS = 0.01
-# What moves the wall clock of a running holder, and how far.
+# The signals that make a running holder's wall clock jump, and by how much.
 JUMPS = {signal.SIGUSR1: 3600.0, signal.SIGUSR2: -3600.0}
 
 
 @dataclasses.dataclass(frozen=True)
 class Act:
-    """`at` is of the clock that all processes of a machine share, taken before the responsibility was checked."""
+    """One act. `at` is from the machine-wide monotonic clock, and is taken before the responsibility check."""
 
     at: float
     holder: str
@@ -51,7 +51,7 @@ class Act:
 
 
 class Holders:
-    """Numbered processes on the cluster of `nodes`. A context manager that ends what it started."""
+    """Numbered holder processes on the cluster of `nodes`. A context manager that stops whatever it started."""
 
     def __init__(self, nodes: Processes, seconds: float) -> None:
         self.nodes = nodes
@@ -80,7 +80,7 @@ class Holders:
         return self._proxies[n]
 
     def start(self, *numbers: int, wall_offset: float = 0.0, more_leases: int = 0) -> None:
-        """`more_leases`: each claims so many of its own as well."""
+        """Start holders. Each also claims `more_leases` private leases."""
         for n in numbers:
             described = {
                 "ids": self.nodes.ids,
@@ -100,14 +100,14 @@ class Holders:
         self.children[n].wait(DEADLINE_SECONDS)
 
     def freeze(self, n: int) -> None:
-        """SIGSTOP, and wait until every thread has stopped."""
+        """Send SIGSTOP and wait until every thread has stopped."""
         freezing.freeze(self.children[n])
 
     def thaw(self, n: int) -> None:
         self.children[n].send_signal(signal.SIGCONT)
 
     def move_wall(self, n: int, jump: signal.Signals) -> None:
-        """Move the wall clock of this one by one of JUMPS while it runs, and return when it has moved."""
+        """Make a running holder's wall clock jump by one of JUMPS, and wait until it has."""
         file = self.nodes.folder / f"acts.wall-{n}"
         self.wait(lambda _: file.exists(), f"{n} lets its wall clock be moved")
         before = file.stat().st_size
@@ -115,12 +115,12 @@ class Holders:
         self.wait(lambda _: file.stat().st_size > before, f"the wall clock of {n} has moved")
 
     def terminate(self, n: int) -> int:
-        """SIGTERM; return the exit status."""
+        """Send SIGTERM and return the exit status."""
         self.children[n].terminate()
         return self.children[n].wait(DEADLINE_SECONDS)
 
     def acts(self) -> list[Act]:
-        """All acts so far, in the order of their moments."""
+        """Return all acts so far, in chronological order."""
         found = []
         for line in self._file.read_text().splitlines():
             at, holder, epoch, count = line.split()
@@ -128,7 +128,7 @@ class Holders:
         return sorted(found, key=lambda act: act.at)
 
     def wait(self, fact: Callable[[list[Act]], Any], what: str, seconds: float = DEADLINE_SECONDS) -> Any:
-        """Poll the acts until something is true of them, and return it."""
+        """Poll the acts until the condition returns a truthy value, and return that value."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             if found := fact(self.acts()):
@@ -137,7 +137,7 @@ class Holders:
         raise AssertionError(f"not within {seconds:g} s: {what}; the last act is {self.acts()[-1:]}; {self.logs()}")
 
     def wait_for_other(self, than: str | None, after: float, seconds: float = DEADLINE_SECONDS) -> Act:
-        """Return the first act of another holder after that moment."""
+        """Return the first act by another holder after the given time."""
 
         def other(acts: list[Act]) -> Act | None:
             return next((act for act in acts if act.at > after and act.holder != than), None)
@@ -147,7 +147,7 @@ class Holders:
         return found
 
     def report(self, n: int) -> dict[str, Any]:
-        """Return what the manager of this one reported last."""
+        """Return the latest report from this holder's manager."""
         found: dict[str, Any] = json.loads((self.nodes.folder / f"acts.{n}").read_text())
         return found
 
@@ -156,14 +156,14 @@ class Holders:
 
 
 def judge(acts: list[Act]) -> None:
-    """Raise AssertionError unless at most one holder acted at any time: tokens rise, and each has one holder."""
+    """Assert that at most one holder acted at any time: tokens increase, and each token has one holder."""
     for before, after in itertools.pairwise(acts):
         assert before.token <= after.token, f"{after} after {before}"
         assert before.token != after.token or before.holder == after.holder, f"{after} shares its token with {before}"
 
 
 class _ExtraLeases:
-    """Claims leases of this holder's own, and writes the manager's report down again and again."""
+    """Claims this holder's private leases, and periodically writes the manager's report to a file."""
 
     def __init__(self, manager: Manager, described: dict[str, Any]) -> None:
         self._manager = manager
@@ -213,7 +213,7 @@ def _pair(token: Token) -> tuple[int, int]:
 
 
 async def create(nodes: Processes) -> None:
-    """Make the tables that the holders use."""
+    """Create the tables that the holders use."""
     leases, model = Database(nodes, lease_store.DATABASE), Database(nodes, MODEL)
 
     async def make_leases(tx: Transaction) -> None:
@@ -234,7 +234,7 @@ async def create(nodes: Processes) -> None:
 
 
 async def written(nodes: Processes) -> list[Act]:
-    """Return what was written through fences, in the order of the commits; `at` is that order."""
+    """Return the fenced writes in commit order. `at` is the position in that order."""
     database = Database(nodes, MODEL)
     rows = (await database.read("SELECT id, epoch, count, holder FROM act ORDER BY id", deadline_seconds=30)).rows
     database.close()
@@ -242,7 +242,7 @@ async def written(nodes: Processes) -> list[Act]:
 
 
 def play(three: Processes, count: int, story: Callable[[Holders], None], seconds: float) -> None:
-    """Found the cluster, start so many holders, play the story when one of them acts, and judge all acts."""
+    """Bootstrap the cluster, start the holders, run the scenario once one of them acts, and check all acts."""
 
     async def found() -> None:
         await three.grow()
@@ -259,7 +259,7 @@ def play(three: Processes, count: int, story: Callable[[Holders], None], seconds
 
 
 def _make_wall_movable(file: Path) -> None:
-    """Have each of JUMPS move `time.time` for all of this process, and note in the file what it says from then on."""
+    """Make each of JUMPS shift `time.time` for the whole process, and record the new time in the file."""
     true, offset = time.time, 0.0
     time.time = lambda: true() + offset
 

@@ -1,4 +1,4 @@
-"""One of many commands that log in with one store: `python -m programs.login_once FOLDER` prints where it logged in."""
+"""One of many logins that share a store: `python -m programs.login_once FOLDER` prints where it logged in."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from controller.hactl.verbs.client import PACE
 
 async def log_in(folder: str) -> None:
     store = Store(Path(folder))
-    sys.stdin.read()  # All begin at once.
+    sys.stdin.read()  # Wait, so that all processes start together.
     first = store.find("prod").entry.api_endpoints[0]
     async with await Client.connect(store, "prod", pace=PACE) as client:
         await client.call("Pinger", 1, "Ping")

@@ -1,4 +1,4 @@
-"""The program of a file, run as `python FILE ARGUMENTS…` does: for those that embed our library (preloaded.py)."""
+"""Runs a file like `python FILE ARGUMENTS…`, so that programs that embed our library can use preloaded.py."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ def configure(page=PAGE):
         TIME_ZONE="Europe/Berlin",
     )
     django.setup()
-    dbaccessor.frameworks.django.start()  # A site's wsgi.py may have this line from its time with own members.
+    dbaccessor.frameworks.django.start()  # A site's wsgi.py may still have this line from when it ran its own members.
 
 
 def define_booking():

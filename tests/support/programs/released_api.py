@@ -1,7 +1,7 @@
-"""Prints the Python names that a release has shown: `python released_api.py FOLDER`, for an unpacked release.
+"""Prints the Python names that a release made public: `python released_api.py FOLDER`, for an unpacked release.
 
-The names come from its site, its manual with the examples, its entry points and the `__all__` of its packages. Each
-line has one name, and the parameters of a function or class. tests/unit/test_released_api.py checks the stored output.
+The names come from its site, its manual and examples, its entry points and its packages' `__all__`. Each line has one
+name, with the parameters if it is a function or class. tests/unit/test_released_api.py checks the stored output.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ IMPORT = re.compile(r"from ((?:dbaccessor|controller)[\w.]*) import ([\w, ]+)")
 
 
 def resolve(name):
-    """Return what the name stands for, or None for an attribute that only instances have."""
+    """Return the object that the name refers to, or None for an attribute that only instances have."""
     try:
         return pkgutil.resolve_name(name)
     except AttributeError:

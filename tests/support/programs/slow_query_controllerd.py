@@ -1,4 +1,4 @@
-"""controllerd with the SQL function `wait_for(FILE)`. Like a slow query it keeps a thread, but it needs no processor.
+"""controllerd with the SQL function `wait_for(FILE)`, which occupies a thread like a slow query but uses no CPU.
 
 The function appends a byte to the file, and returns when the test has released its lock on the file.
 """

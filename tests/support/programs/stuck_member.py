@@ -1,4 +1,4 @@
-"""The command `dbaccessor` with an impatient watchdog, and with SQL functions that make it burn CPU time."""
+"""The `dbaccessor` command with a short watchdog timeout, and with SQL functions that burn CPU time."""
 
 import itertools
 import sys

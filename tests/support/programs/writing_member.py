@@ -1,10 +1,10 @@
-"""An embedded member that does what the lines of its standard input say: writing_member.py STATE_DIR.
+"""An embedded member that executes commands from standard input: writing_member.py STATE_DIR.
 
-- `settle`: waits until there are three voters.
-- `write`: writes one row within five seconds, `hurry` within little more than one.
-- `hold`: keeps a transaction open until the next line. `block` does so too, and blocks its event loop meanwhile.
+- `settle` waits until there are three voters.
+- `write` writes one row within five seconds, and `hurry` within just over one second.
+- `hold` keeps a transaction open until the next line. `block` does the same, and also blocks its event loop.
 
-It answers with `holds` when it has the write lock, and at the end with `committed`, or with the error.
+It prints `holds` once it has the write lock, and finally `committed` or the error.
 """
 
 from __future__ import annotations

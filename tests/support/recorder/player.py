@@ -1,4 +1,4 @@
-"""Carries out the steps of a story in a new model. It acts only through `juju`, so any back end will do."""
+"""Runs a scenario's steps in a new model. It only uses the `juju` command, so it works with any back end."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ Units = dict[str, dict[str, Any]]
 
 @dataclass(frozen=True)
 class Pace:
-    """How slow the back end is."""
+    """The timings that depend on the back end's speed."""
 
     quiet_seconds: float  # A step is over when the status has not changed for this long.
     lease_seconds: float  # Longer than a leader's lease lasts without renewal.
-    cleanup_seconds: float  # Longer than the controller needs to delete a unit that nothing holds.
+    cleanup_seconds: float  # Longer than the controller takes to delete a unit that nothing depends on.
     poll_seconds: float
-    step_seconds: float  # The deadline of one wait.
+    step_seconds: float  # The timeout for one wait.
 
 
 JUJU = Pace(quiet_seconds=5, lease_seconds=70, cleanup_seconds=30, poll_seconds=1.5, step_seconds=400)
@@ -44,7 +44,7 @@ LOCALJUJU = Pace(quiet_seconds=0, lease_seconds=1, cleanup_seconds=1, poll_secon
 
 
 class Player:
-    """One model. `steps` and `journals` are the raw recording. The machines must have this machine's clock."""
+    """Drives one model. `steps` and `journals` are the raw recording. The machines must share this machine's clock."""
 
     def __init__(self, folder: Path, pace: Pace) -> None:
         self.pace = pace
@@ -54,7 +54,7 @@ class Player:
         self._machines: dict[str, str] = {}
 
     def run(self, command: str, *words: str) -> subprocess.CompletedProcess[str]:
-        """Run a command of `juju` in the model, and do not record it."""
+        """Run a `juju` command in the model without recording it."""
         line = ["juju", command, "-m", MODEL, *words]
         timeout = self.pace.step_seconds
         return subprocess.run(
@@ -75,12 +75,12 @@ class Player:
         return done.stdout.strip()
 
     def ask(self, unit: str, *lines: str) -> None:
-        """Let the charm run shell commands in one hook context, and record their answers."""
+        """Have the charm run shell commands in one hook context, and record their output."""
         done = self.run("exec", "--unit", unit, "--", shlex.join(["./dispatch", *lines]))
         self.steps[-1]["commands"][f"exec --unit {unit}"] = "fails" if done.returncode else "succeeds"
 
     def pack(self, name: str, **more: Any) -> Path:
-        """Return a file of the charm, with more keys in its metadata."""
+        """Return a packed charm with additional keys in its metadata."""
         metadata = yaml.safe_load((CHARM / "metadata.yaml").read_text()) | more
         bases = [{"name": "ubuntu", "channel": "24.04", "architectures": ["amd64", "arm64"]}]
         made = {"metadata.yaml": yaml.safe_dump(metadata), "manifest.yaml": yaml.safe_dump({"bases": bases})}
@@ -93,10 +93,10 @@ class Player:
                 archive.writestr(entry, text)
         return path
 
-    # Machines. ssh is the only way to a unit that is in a hook.
+    # Machines. SSH is the only way to reach a unit that is running a hook.
 
     def add_key(self) -> None:
-        """Make an SSH key, and wait until it opens the machines."""
+        """Generate an SSH key, and wait until the machines accept it."""
         key = self._folder / "key"
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", MODEL, "-f", key], check=True)
         self.run("add-ssh-key", key.with_suffix(".pub").read_text().strip()).check_returncode()
@@ -107,7 +107,7 @@ class Player:
         return self.run("ssh", *where, shlex.join(["sudo", "timeout", "60", "sh", "-c", line]))
 
     def order(self, unit: str, order: str = "") -> None:
-        """Fetch the unit's journal. Give its held hook an order, "look" or "go", and wait for the effect."""
+        """Fetch the unit's journal. Send its held hook an order, "look" or "go", and wait for the effect."""
         fetch, give = "cat journal", f"echo {order} >order; while [ -e order ]; do sleep 0.02; done"
         # After "go", the machine may be gone at any moment.
         line = {"": fetch, "look": f"{give}; {fetch}", "go": f"{fetch}; {give}"}[order]
@@ -134,7 +134,7 @@ class Player:
         return json.loads(done.stdout)
 
     def wait(self, what: str, holds: Callable[[Units], bool], quiet_seconds: float = 0) -> Units:
-        """Return the units when something holds, and they have not changed for so long. Raises TimeoutError."""
+        """Return the units once the condition holds and they have been stable for long enough. Raises TimeoutError."""
         deadline = time.monotonic() + self.pace.step_seconds
         before, since = None, 0.0
         while time.monotonic() < deadline:

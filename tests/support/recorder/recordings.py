@@ -1,6 +1,7 @@
-"""Makes a recording from what a player has collected, stores it, and compares two recordings. Pure.
+"""Builds a recording from a player's raw data, stores it, and compares two recordings.
 
-A recording maps a place, such as "deploy | a/0 | 1 install", to the facts there. It has no id, time or address.
+A recording maps a place, such as "deploy | a/0 | 1 install", to the facts observed there. It contains no ids, times or
+addresses.
 """
 
 from __future__ import annotations
@@ -22,12 +23,12 @@ _UUID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _MASKS = (
     (_UUID, "<uuid>"),
     (r"\b[0-9a-v]{20}\b", "<secret>"),
-    (r"\b20[0-8]\d-\d\d-\d\d[T ][\d:.]+Z", "<time>"),  # The story's own times are later.
+    (r"\b20[0-8]\d-\d\d-\d\d[T ][\d:.]+Z", "<time>"),  # The scenario's own times are later.
     (r"\brecording-[0-9a-f]{4}\b", "<model>"),
     (r'(?<="JUJU_VERSION": ")(\d+\.\d+)[\d.]+', r"\1.<patch>"),
     (r"\b(?!127\.)\d+\.\d+\.\d+\.\d+", "<address>"),
 )
-# Their values depend on the machine or on chance.
+# The values of these variables are random or depend on the machine.
 _ONLY_NAMED = (
     "JUJU_CONTEXT_ID",
     "JUJU_ACTION_UUID",
@@ -36,7 +37,7 @@ _ONLY_NAMED = (
     "JUJU_AGENT_SOCKET_ADDRESS",
     "PATH",
 )
-# The shell of the charm's dispatch sets these.
+# The shell in the charm's dispatch script sets these.
 _OF_THE_SHELL = ("PWD", "OLDPWD", "SHLVL", "_")
 
 
@@ -57,9 +58,9 @@ def make(steps: list[dict[str, Any]], journals: dict[str, list[dict[str, Any]]])
 
 
 def _without_chance(hooks: list[_Hook]) -> list[_Hook]:
-    """Return one unit's hooks of one step, without what Juju leaves to chance.
+    """Return one unit's hooks for one step, with Juju's non-determinism removed.
 
-    It may repeat a `-changed` hook. Units join in any order. A new leader may be elected before the old one departs.
+    Juju may repeat a `-changed` hook, join units in any order, and elect a new leader before the old one departs.
     """
     if {"leader-elected", "peers-relation-departed"} <= {name for name, _ in hooks}:
         hooks = sorted(hooks, key=lambda hook: hook[0] != "peers-relation-departed")
@@ -103,8 +104,7 @@ def _status(units: dict[str, Any]) -> dict[str, str]:
     return facts
 
 
-# In a file, a hook has only the facts that differ from those of the unit's hook before it. So the file shows what
-# changes.
+# A file stores only the facts that differ from the unit's previous hook, so that it shows what changes.
 
 
 def render(recording: Recording) -> str:
@@ -127,7 +127,7 @@ def parse(text: str) -> Recording:
 
 
 def _series(place: str) -> str:
-    """Return the same text for all hooks of one unit, and another one for each other place."""
+    """Return a key that is the same for all hooks of one unit, and unique for every other place."""
     parts = place.split(_SEPARATOR)
     return parts[1] if len(parts) == 3 and not place.endswith("juju exec") else place
 
@@ -138,7 +138,7 @@ def _differing(one: dict[str, Any], other: dict[str, Any]) -> list[str]:
 
 @dataclass(frozen=True)
 class Difference:
-    """`fact` is "" if only one of the recordings has this place."""
+    """One difference between two recordings. `fact` is "" if only one of them has this place."""
 
     place: str
     fact: str

@@ -1,6 +1,6 @@
-"""The story that is recorded: two applications of the charm, `a` with storage and `b` without, from deploy to removal.
+"""The recorded scenario: two applications of the charm, `a` with storage and `b` without, from deployment to removal.
 
-A step causes one change for each unit, because Juju leaves the order of the hooks for several changes to chance.
+Each step causes only one change per unit, because Juju runs the hooks for multiple changes in no particular order.
 """
 
 from __future__ import annotations
@@ -139,13 +139,13 @@ def _storage(p: Player) -> None:
         p.juju("detach-storage data/1")
     with p.step("storage-detaching ends", is_detached):
         p.order("a/1", "go")
-    time.sleep(p.pace.cleanup_seconds)  # Juju 4.0 shows a storage as detached before it can be attached again.
+    time.sleep(p.pace.cleanup_seconds)  # Juju 4.0 shows a volume as detached before it can be reattached.
     with p.step("attach the storage again", lambda _: "data/1" in p.run("exec", "-u", "a/1", "storage-list").stdout):
         p.juju("attach-storage a/1 data/1")
 
 
 def _refreshes_last(p: Player) -> bool:
-    """Juju 4 sometimes restarts a unit's agent in a refresh. That would change the hooks of the unit's removal."""
+    """Juju 4 sometimes restarts a unit's agent during a refresh, which would change the hooks of the unit's removal."""
     return not p.version().startswith("3.")
 
 
@@ -191,7 +191,7 @@ def _remove_in_a_hurry(p: Player) -> None:
             p.juju(f"remove-unit --no-prompt {old}")
         p.wait("the old units are held", _held("a/1", "b/0"))
         p.run("model-config", "provisioning-delay=0s")
-        time.sleep(p.pace.lease_seconds)  # The recording shows who leads after a whole lease.
+        time.sleep(p.pace.lease_seconds)  # The recording shows the leader after a full lease period.
     with p.step("the held hooks look again, and the new units write"):
         for new, old in (("a/2", "a/1"), ("b/2", "b/0")):
             p.ask(new, f"relation-set {PEERS} from=new")

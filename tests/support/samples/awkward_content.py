@@ -1,4 +1,4 @@
-"""Sound databases that `PRAGMA quick_check` or VACUUM complains about, and ways to damage a database's pages."""
+"""Valid databases that `PRAGMA quick_check` or VACUUM complains about, and ways to corrupt a database's pages."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def _edited(old: str, new: str) -> str:
     return f"PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = replace(sql, '{old}', '{new}')"
 
 
-# Each makes a table t with one row. Only `write` has the function and the collation `own`.
+# Each creates a table t with one row. Only `write` defines the function and the collation named `own`.
 SOUND = {
     "false check": f"CREATE TABLE t (a CHECK (a > 'y')); PRAGMA ignore_check_constraints = ON; {_ROW}",
     "failing column": f"CREATE TABLE t (a); {_ROW}; ALTER TABLE t ADD COLUMN b TEXT AS (json_extract(a, '$.b'))",

@@ -1,4 +1,4 @@
-"""Certificates for tests: an authority of the test's own, made by the code that the charm's leader runs."""
+"""Certificates for tests, from a test CA that is created by the same code that the leader unit runs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ NOW = datetime.datetime.now(datetime.UTC)
 
 
 class TestAuthority:
-    """One authority, and the ones it replaced. `write` makes a folder that a controller can use."""
+    """A CA and the ones that it replaced. `write` creates a directory that a controller can use."""
 
     __test__ = False
 
@@ -24,7 +24,7 @@ class TestAuthority:
         self.retired: list[str] = []
 
     def rotate(self, *, retire: bool = False) -> None:
-        """Make a new authority. `retire`: those before it are no longer trusted."""
+        """Create a new CA. With `retire`, the earlier ones are no longer trusted."""
         self.current = signing.succeed(self.current, self.now, 8)
         if retire:
             self.retired = [*self.trusted, *self.retired]
@@ -32,7 +32,7 @@ class TestAuthority:
         self.trusted = [self.current.certificate, *self.trusted]
 
     def files(self, controller_id: str, now: datetime.datetime | None = None) -> dict[str, bytes]:
-        """Return the files of a controller with a new key. `now`: when it is signed."""
+        """Return a controller's files, with a new key. `now` is the time of signing."""
         key = signing.new_key()
         leaf = signing.sign(self.current, signing.request(key), controller_id, now or self.now)
         texts = {
@@ -44,7 +44,7 @@ class TestAuthority:
         return {name: text.encode() for name, text in texts.items()}
 
     def write(self, directory: Path, controller_id: str, now: datetime.datetime | None = None) -> Path:
-        """Write, or replace, the files of a controller. Return the folder."""
+        """Write, or replace, the files of a controller. Return the directory."""
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for name, content in self.files(controller_id, now).items():
             put(directory / name, content)
@@ -52,7 +52,7 @@ class TestAuthority:
 
 
 def put(path: Path, content: bytes) -> None:
-    """Replace one file as the charm does: whole, and for its owner only."""
+    """Replace one file as the charm does: atomically, and readable only by its owner."""
     temporary = path.with_name(f".{path.name}.new")
     temporary.touch(mode=0o600)
     temporary.chmod(0o600)
@@ -61,7 +61,10 @@ def put(path: Path, content: bytes) -> None:
 
 
 def run_handshake(caller: Contexts, called: Contexts) -> tuple[Peer, Peer]:
-    """Return whom the caller and the called one see. Raises ssl.SSLError, as the first side that refuses does."""
+    """Return the peer identities that the client and the server see.
+
+    Raises the first side's ssl.SSLError on failure.
+    """
     inward, outward = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = caller.client.wrap_bio(inward, outward)
     server = called.server.wrap_bio(outward, inward, server_side=True)

@@ -1,4 +1,4 @@
-"""Downloads from Debian 13, through this machine's archive. The machine's own lists of packages stay as they are."""
+"""Downloads Debian 13 packages through this machine's mirror, without changing the machine's own package lists."""
 
 import subprocess
 

@@ -1,7 +1,8 @@
-"""The requests of the conversation whose bytes tests/golden/ holds, with one file for each library version.
+"""The requests in the golden conversation. tests/golden/ stores its bytes, in one file per library version.
 
-The functional suite sends them to a real node and compares the answers. The unit tests decode the stored bytes. After a
-library change, store them again: run the functional test test_golden.py with HA_CONTROLLER_WRITE_GOLDEN=1.
+The functional suite sends the requests to a real node and compares the responses. The unit tests decode the stored
+bytes. After a library change, regenerate them by running the functional test test_golden.py with
+HA_CONTROLLER_WRITE_GOLDEN=1.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from dbaccessor.dqlite.protocol.wire import Request, RequestType
 
 FOLDER = Path(__file__).parents[2] / "golden"
 
-# Fixed, so that the answers are the same bytes every time.
+# Fixed, so that the responses are byte-for-byte reproducible.
 NODE_ID = 4711
 NODE_NAME = "controller-0-4711"
 
@@ -25,12 +26,12 @@ _OVERFLOW = "abs(-9223372036854775808)"
 
 
 def file(library: str) -> Path:
-    """Where the conversation with this version of the library is kept."""
+    """Return the path of the stored conversation for this library version."""
     return FOLDER / f"dqlite-{library}.json"
 
 
 def stored() -> list[dict[str, Any]]:
-    """Return all conversations that are kept."""
+    """Return all stored conversations."""
     return [json.loads(path.read_text()) for path in sorted(FOLDER.glob("dqlite-*.json"))]
 
 
@@ -39,7 +40,7 @@ def encoded(request: Request | bytes) -> bytes:
 
 
 def _raw(kind: int, body: bytes, schema: int = 0) -> bytes:
-    """A request that this client never makes."""
+    """Encode a request that our client never sends."""
     return struct.pack("<IBBH", len(body) // 8, kind, schema, 0) + body
 
 
@@ -52,7 +53,7 @@ def _text(value: str) -> bytes:
     return data + bytes(8 - len(data) % 8)
 
 
-# What other clients ask. This one neither asks it nor takes the answer for anything that it knows.
+# Requests from other clients. Ours never sends them, and must not mistake their responses for ones that it knows.
 NEVER_ASKED: list[tuple[str, Request | bytes]] = [
     ("client", _raw(1, _words(4711))),
     ("heartbeat", _raw(2, _words(0))),

@@ -1,4 +1,4 @@
-"""Makes wheels with jobs, and a folder that a job's unprivileged process can reach."""
+"""Builds wheels that contain jobs, and a directory that a job's unprivileged process can access."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def source(text: str) -> str:
 
 
 def wheel(folder: Path, name: str, version: str, text: str, files: dict[str, str] | None = None) -> Path:
-    """Return a wheel with one module. Each function below `@job` gets an entry point of its name."""
+    """Return a wheel with one module. Each function decorated with `@job` gets an entry point with its name."""
     jobs = re.findall(r"^@job.*\n(?:async )?def (\w+)", program := source(text), re.MULTILINE)
     points = "[ha_controller.jobs]\n" + "".join(f"{job} = {name}:{job}\n" for job in jobs)
     own = {f"{name}.py": program, f"{name}-{version}.dist-info/entry_points.txt": points}
@@ -37,7 +37,7 @@ def archive(*wheels: Path) -> Path:
 
 @contextlib.contextmanager
 def open_folder() -> Iterator[Path]:
-    """Yield a folder in which every user may write. Only root can enter pytest's own."""
+    """Yield a world-writable directory. Only root can enter pytest's own temporary directory."""
     with tempfile.TemporaryDirectory(prefix="jobs-") as folder:
         Path(folder).chmod(0o777)
         yield Path(folder)

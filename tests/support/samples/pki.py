@@ -1,4 +1,4 @@
-"""Certificates as the charm's leader makes them: the applicants, and the content of their certificates."""
+"""Certificates as the leader unit issues them: the applicants, and the content of their certificates."""
 
 import datetime
 

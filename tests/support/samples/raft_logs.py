@@ -1,4 +1,4 @@
-"""Writes the files of a raft log as libdqlite does, with entries that mean nothing, and damages such files."""
+"""Writes Raft log files in libdqlite's format, with dummy entries, and corrupts such files."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ FORMAT = struct.pack("<Q", 1)
 
 
 def batch(*terms: int, size: int = 24, kind: int = 1) -> bytes:
-    """A batch with one entry of `size` bytes for each of these terms."""
+    """Return a batch with one entry of `size` bytes for each of these terms."""
     head = struct.pack("<Q", len(terms)) + b"".join(struct.pack("<QB3xI", term, kind, size) for term in terms)
     data = b"\x07" * (size * len(terms))
     return struct.pack("<II", file_format.checksum([head]), file_format.checksum([data])) + head + data
@@ -26,14 +26,14 @@ def closed(directory: Path, first: int, *terms: int, last: int | None = None) ->
 
 def opened(directory: Path, counter: int, *terms: int, tail: bytes = bytes(512)) -> Path:
     path = directory / f"open-{counter}"
-    first = 1 if any(directory.iterdir()) else file_format.CHANGE  # A log begins with the members.
+    first = 1 if any(directory.iterdir()) else file_format.CHANGE  # A log starts with a configuration entry.
     batches = [batch(t, kind=1 if i else first) for i, t in enumerate(terms)]
     path.write_bytes((FORMAT + b"".join(batches) if terms or tail.strip(b"\0") else b"") + tail)
     return path
 
 
 def members(*names: str) -> bytes:
-    """What raft writes to make these the members, the last one as a spare."""
+    """Return the Raft configuration for these members, with the last one as a spare."""
     roles = [1] * (len(names) - 1) + [2]
     each = [struct.pack("<Q", 7) + name.encode() + bytes([0, role]) for name, role in zip(names, roles, strict=True)]
     encoded = b"\1" + struct.pack("<Q", len(names)) + b"".join(each)
@@ -41,7 +41,7 @@ def members(*names: str) -> bytes:
 
 
 def change(*names: str) -> bytes:
-    """A batch with a barrier, and an entry that makes these the members."""
+    """Return a batch with a barrier and a configuration entry for these members."""
     data = members(*names)
     head = struct.pack("<QQB3xIQB3xI", 2, 1, 2, 5, 1, 3, len(data))
     return (

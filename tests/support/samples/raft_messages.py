@@ -18,7 +18,7 @@ def request(kind: int, body: bytes) -> bytes:
 
 
 def opening(dqlite_id: int, name: bytes = b"controller-1-8\0\0") -> bytes:
-    """The version, and the request after which raft follows."""
+    """Return the protocol version and the request that switches the connection to Raft."""
     return words(1) + request(11, words(dqlite_id) + name)
 
 
@@ -27,14 +27,14 @@ def message(kind: int, header: bytes, payload: bytes = b"") -> bytes:
 
 
 def append_entries(term: int, *sizes: int, after: int = 10) -> bytes:
-    """Entries of these sizes; the library makes the header a word longer than it is."""
+    """Return an AppendEntries with entries of these sizes. The library overstates the header's length by one word."""
     described = b"".join(struct.pack("<QB3xI", term, 1, size) for size in sizes)
     header = words(term, after, term, 9, len(sizes)) + described + words(0)
     return message(1, header, b"x" * sum(sizes))
 
 
 def heartbeat(term: int) -> bytes:
-    """An AppendEntries without entries, with a word too many."""
+    """Return an AppendEntries without entries, including the surplus word."""
     return message(1, words(term, 10, term, 9, 0, 0))
 
 
@@ -51,7 +51,7 @@ def request_vote_result(term: int) -> bytes:
 
 
 def install_snapshot(term: int, configuration: bytes, data: bytes, unused: bytes = b"") -> bytes:
-    """Older libraries end the header with an `unused` word."""
+    """Return an InstallSnapshot. Older libraries end the header with an `unused` word."""
     header = words(term, 10, term, 2, len(configuration)) + configuration + words(len(data)) + unused
     return message(5, header, data)
 
@@ -61,7 +61,7 @@ def timeout_now(term: int) -> bytes:
 
 
 def with_aliases(data: bytes, *cuts: int) -> bytes:
-    """Return what a proxy's aliases make of a connection's bytes, which arrive cut at these offsets."""
+    """Return a connection's bytes as rewritten by a proxy's aliases, when they arrive split at these offsets."""
     messages = protocol.Messages()
     chunks = [memoryview(data)[start:end] for start, end in itertools.pairwise([0, *sorted(cuts), len(data)])]
     return b"".join(protocol.join(raft_aliases.rewrite(messages.feed(chunk))) for chunk in chunks)

@@ -1,4 +1,4 @@
-"""Makes a script from all of SQLite's features, by a seed, and describes a database so that two can be compared.
+"""Generates seeded scripts that use all of SQLite's features, and describes databases so that they can be compared.
 
 Many statements fail on purpose, for example on a constraint. They must then fail everywhere.
 """
@@ -13,7 +13,7 @@ from dbaccessor.sql import internal_tables
 from dbaccessor.sql.tokens import quoted
 
 Statement = tuple[str, tuple[object, ...]]
-# Returns the rows of a query, or None if SQLite refuses it.
+# Returns the rows of a query, or None if SQLite rejects it.
 Query = Callable[[str], list[tuple[object, ...]] | None]
 
 _NAMES = ("t", "Order", "a b", 'q"t', "it's", "größe", "表", "without", "a,b", "select", "schema_change_", "x(y)")
@@ -36,7 +36,7 @@ _MODULES = (
     *("fts5 (a, b)", "fts5 (a, b UNINDEXED, tokenize = porter)", "fts5 (a, b, tokenize = trigram)", "fts4 (a, b)"),
     *("fts3 (a, b)", "fts5 (a, b, content = '')", "rtree (id, a, b)", "rtree_i32 (id, a, b)"),
 )
-# This column has the time of the write, which no two runs share. Its CHECK is false a second later.
+# This column holds the time of the write, which differs between runs. Its CHECK becomes false a second later.
 _CLOCK = "clock"
 
 
@@ -136,7 +136,7 @@ class Script:
         if self._maybe("deletes", 0.4):
             yield f"DELETE FROM {table.name}{where}", ()
         else:
-            # A large value in a thousand rows would be a transaction that deposes the leader.
+            # Writing a large value to a thousand rows would make a transaction big enough to depose the leader.
             yield f"UPDATE OR IGNORE {table.name} SET {self._of(table)} = ?{where}", (self._value(300),)
 
     def _index(self) -> Iterator[str]:
@@ -151,7 +151,7 @@ class Script:
         match self._pick("add", "add", "add", "add", "rename", "rename column", "drop"):
             # ADD may check all rows again. The result would then depend on the clock.
             case "add" if not table.expires:
-                # It may be refused, so later statements do not rely on the column.
+                # The statement may be rejected, so later statements do not rely on the column.
                 yield f"ALTER TABLE {table.name} ADD {self._column(_Table('', [*table.columns], table.is_strict))}"
             case "rename":
                 old, table.name = table.name, self._name()
@@ -211,7 +211,7 @@ class Script:
 
 
 def describe(query: Query) -> dict[str, object]:
-    """Return the schema, each table's rows with their types and rowids, and what SQLite's own check says."""
+    """Return the schema, each table's rows with their types and rowids, and the result of SQLite's own check."""
 
     def rows(sql: str) -> list[str] | None:
         found = query(sql)

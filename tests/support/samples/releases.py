@@ -14,7 +14,7 @@ from plugins import capabilities
 ROOT = Path(__file__).parents[3]
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
 COMMITS = {"0.3.0": "20f16146", "0.4.0": "bd6b14e0", "0.5.0": "a271cc13", "0.6.0": "21d2124b", "0.7.0": "bb1954f6"}
-# These releases build an engine of their own. Earlier ones ran on the machine's libdqlite.
+# These releases build their own engine. Earlier ones used the machine's libdqlite.
 WITH_A_RECIPE = ("a271cc13", "21d2124b", "bb1954f6")
 # The marks for a test of such a release, which may have to build that engine first.
 BUILDING = (pytest.mark.long, pytest.mark.timeout(900))
@@ -30,9 +30,9 @@ except errors.Unavailable as reason:
 
 
 def unpack(commit, folder, *parts, engine_at=ENGINE):
-    """The release runs on its own engine, or on the machine's libdqlite, as it did then.
+    """Unpack a release. It runs on its own engine or on the machine's libdqlite, as it originally did.
 
-    If the machine has none, an early release gets the engine of this checkout.
+    If the machine has no libdqlite, an early release uses this checkout's engine.
     """
     _extract(commit, folder, *parts)
     if commit in WITH_A_RECIPE or not machine_has_libdqlite():
@@ -61,6 +61,6 @@ def _extract(commit, folder, *parts):
 
 
 def machine_has_libdqlite():
-    """Asks in a new process, because in this one the name may stand for the loaded engine."""
+    """Check in a new process, because in this one the library's name may resolve to the loaded engine."""
     probe = "import ctypes; assert ctypes.CDLL('libdqlite.so.0').dqlite_version_number() >= 11800"
     return subprocess.run([sys.executable, "-c", probe], capture_output=True, check=False).returncode == 0

@@ -1,4 +1,4 @@
-"""A cluster of three as controller 0 sees it: the values that the tests of the policy are made of."""
+"""Inputs for the policy tests: a cluster of three, as controller 0 sees it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the tests share that run one story both on a cluster and on sqlite3."""
+"""Helpers for tests that run the same scenario on a cluster and on sqlite3."""
 
 import sqlite3
 

@@ -1,4 +1,4 @@
-"""Makes a `Status` from those keys of the status document that matter to a test."""
+"""Builds a `Status` from only those keys of the status document that a test cares about."""
 
 from dbaccessor.status import Status
 from dbaccessor.support import decoding

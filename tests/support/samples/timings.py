@@ -1,4 +1,4 @@
-"""The timeouts for a test that uses real sockets, and is not about a timeout."""
+"""Generous timeouts for tests that use real sockets but are not about timeouts."""
 
 import dataclasses
 

@@ -1,4 +1,4 @@
-"""Makes wheels of the worker in the manual, and of broken versions of it."""
+"""Builds wheels of the example worker in the manual, and of broken variants of it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import zipfile
 from pathlib import Path
 
 _PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-manifold.md"
-# Its program runs on 0.3.0 too.
+# The program on this page also runs on 0.3.0.
 RELEASED_PAGE = Path(__file__).parents[2] / "golden" / "released-docs" / "bd6b14e0" / "write-a-manifold.md"
 _RUN = "    async def run(self) -> None:\n"
 _PLUGIN = """
@@ -35,7 +35,7 @@ def manifolds():
 def census(
     folder: Path, version: str = "1", *, at_import: str = "", at_start: str = "", page_file: Path = _PAGE
 ) -> Path:
-    """`at_import` and `at_start` are statements that the module or the worker runs first."""
+    """Build the example's wheel. `at_import` and `at_start` are statements that its module or worker runs first."""
     page = page_file.read_text()
     program = re.findall(r"```python\n(.*?)```", page, re.DOTALL)[0]
     project = tomllib.loads(re.findall(r"```toml\n(.*?)```", page, re.DOTALL)[0])["project"]
@@ -49,7 +49,7 @@ def census(
 
 
 def wheel(folder: Path, name: str, version: str, files: dict[str, str | bytes], fields: str = "") -> Path:
-    """`fields` are further lines of METADATA."""
+    """Build a wheel. `fields` are additional lines for METADATA."""
     path = folder / f"{name}-{version}-py3-none-any.whl"
     metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n{fields}"
     with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as packed:
@@ -59,7 +59,7 @@ def wheel(folder: Path, name: str, version: str, files: dict[str, str | bytes], 
 
 
 def plugin(folder: Path, name: str, version: str, *statements: str, fields: str = "") -> Path:
-    """A wheel with one worker for the cluster. It runs the statements, which have `held` and `databases`, and waits."""
+    """Build a wheel with one cluster worker, which runs the statements (with `held` and `databases`) and then waits."""
     files = {
         f"{name}.py": _PLUGIN.format(name=name, statements="\n        ".join(statements)),
         f"{name}-{version}.dist-info/entry_points.txt": f"[ha_controller.manifolds]\n{name} = {name}:manifolds\n",

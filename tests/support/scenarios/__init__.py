@@ -1,1 +1,1 @@
-"""Whole tests that run as a program, because they need a mount or network namespace of their own."""
+"""Complete tests that run as programs, because they need their own mount or network namespace."""

@@ -1,4 +1,4 @@
-"""Each alert fires in its fault. In a mount namespace of its own: `unshare --mount python alerts_story.py FOLDER`."""
+"""Checks that each fault fires its alert. Needs a mount namespace: `unshare --mount python alerts_story.py FOLDER`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ ABSENT_AT_FIRST = (
 
 
 def quick_rules() -> dict[str, Any]:
-    """The rules of the relations. Here they wait for three seconds instead of each minute."""
+    """Return the relation's alert rules, with each minute of waiting shortened to three seconds."""
     rules = relations.alert_rules(TOPOLOGY)
     for group in rules["groups"]:
         for rule in group["rules"]:
@@ -42,7 +42,7 @@ def quick_rules() -> dict[str, Any]:
 
 
 def jobs(cluster: Cluster, count: int) -> list[dict[str, Any]]:
-    """The job as the charm of Prometheus makes it from the relation's data."""
+    """Return the scrape job as the Prometheus charm builds it from the relation data."""
     labels = {f"juju_{key}": value for key, value in NAMES.items()}
     targets = [
         {
@@ -59,7 +59,7 @@ def mount(folder: Path, options: str) -> None:
 
 
 def check_dashboard(prometheus: Prometheus) -> None:
-    """Each query of the dashboard has an answer from a running cluster."""
+    """Check that each dashboard query returns data from a running cluster."""
     for panel in json.loads(relations.DASHBOARD.read_text())["panels"]:
         for target in panel["targets"]:
             expression = target["expr"].replace("$__rate_interval", "10s")
@@ -102,7 +102,7 @@ def tell(cluster: Cluster, prometheus: Prometheus) -> None:
     cluster.start(*range(4))
     fires()
 
-    # The alerts end at the first scrape, which may come before the nodes serve.
+    # The alerts clear at the first scrape, which may happen before the nodes are serving.
     cluster.settled(4)
     for n in (2, 3):
         _, answer = cluster.request(n, "POST", "/leave", 40)

@@ -22,21 +22,21 @@ from injection import freezing
 from samples import job_files
 
 _SUPPORT = Path(__file__).parents[1]
-# A busy machine must cause no election, because that would change the counts.
+# A busy machine must not trigger an election, because that would change the counts.
 _LATENCY_MS = 200
-# With this limit, three workers of `crowds` stand for the 16 that fill the charm's.
+# With this limit, three `crowds` workers are equivalent to the 16 that exhaust the charm's limit.
 _MAX_CONNECTIONS = 24
 
 
 class Members(Served):
-    """Three members of one version. A program calls the methods below `run` with `facts.ask`."""
+    """Three members of one version. A program calls the methods after `run` through `facts.ask`."""
 
     def __init__(self, root, library):
         super().__init__(root, packages=[library], variables={"DBACCESSOR_NETWORK_LATENCY_MS": str(_LATENCY_MS)})
         self._library = library
 
     def run(self, module, place, options):
-        """Run the programs `beside` a follower, or with the credential of a `related` application."""
+        """Run the programs on a follower's host (`beside`), or with the credential of a `related` application."""
         self._leader = self.leader()
         self._own = (self._leader + 1) % 3
         self._wait_for_status(lambda status: status["local-reads"]["on"])
@@ -81,7 +81,7 @@ class Members(Served):
         assert self._leader != self._own
 
     def freeze_leader(self):
-        """Return once the program's member follows another leader."""
+        """Freeze the leader, and wait until the program's member follows another one."""
         freezing.freeze(self._processes[self._leader])
         self._wait_for_status(lambda status: status["cluster"]["leader"] not in (None, self.find_leader()))
 

@@ -1,4 +1,4 @@
-"""The leader's disk fills up. In a mount namespace of its own: `unshare --mount python full_disk_story.py FOLDER`."""
+"""Fills the leader's disk. Needs a mount namespace: `unshare --mount python full_disk_story.py FOLDER`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def health(cluster: Cluster, n: int) -> tuple[str, int, str]:
 
 
 async def keep_writing(cluster: Cluster, count: int) -> int:
-    """Write so much that the log needs new segments. Returns how many rows were acknowledged."""
+    """Write enough for the log to need new segments. Return how many rows were acknowledged."""
     where = database(cluster, 0, 1, 2)
     done = 0
 
@@ -65,7 +65,7 @@ def main(folder: Path) -> None:
                 assert "No space" in str(error)  # noqa: PT017
 
         def tells_of_it(n: int) -> bool:
-            # It may be degraded for a moment for another reason first.
+            # It may briefly be degraded for another reason first.
             state, margin, message = health(cluster, n)
             return (state, margin) == ("degraded", 0) and "controller 0: the disk that holds" in message
 

@@ -1,4 +1,4 @@
-"""Repairs on a full disk. In a mount namespace of its own: `unshare --mount python full_repair_story.py FOLDER SIZE…`.
+"""Repairs on a full disk. Needs a mount namespace: `unshare --mount python full_repair_story.py FOLDER SIZE…`.
 
 Each SIZE in turn is the number of bytes left free, so the repair gets a little further each time before it fails.
 """
@@ -19,7 +19,7 @@ from clusters.offline import hactl, insert, rows  # noqa: E402
 
 
 def state(directory: Path) -> dict[str, str]:
-    """What the controller starts on: its identity and the node's files."""
+    """Return the state that the controller starts from: its identity and the node's files."""
     files = [directory / "identity.json", *(p for p in (directory / "dqlite").iterdir() if p.is_file())]
     return {str(p): hashlib.sha256(p.read_bytes()).hexdigest() for p in sorted(files)}
 

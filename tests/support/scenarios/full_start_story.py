@@ -1,4 +1,4 @@
-"""A start on a full disk, in its own mount namespace: `unshare --mount python full_start_story.py FOLDER COUNT`."""
+"""Starts on a full disk. Needs a mount namespace: `unshare --mount python full_start_story.py FOLDER COUNT`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ sys.path[:0] = [str(ROOT / "lib"), str(ROOT / "tests" / "support")]
 from clusters.loopback import Cluster  # noqa: E402
 from clusters.rows import read, write  # noqa: E402
 
-# So many tries to start are made while the disk is full, with so many seconds between them.
+# The number of start attempts while the disk is full, and the pause between them.
 TRIES = 5
 PAUSE_SECONDS = 0.25
 
@@ -59,7 +59,7 @@ def main(folder: Path, count: int) -> None:
         opened = descriptors(cluster.pid(0))
         time.sleep(TRIES * PAUSE_SECONDS)
         assert says_why(), cluster.status(0)
-        # A few for connections that come and go; what a try left open would be four each time.
+        # Allow a few descriptors for transient connections. A leak would add four per attempt.
         assert descriptors(cluster.pid(0)) < opened + TRIES * 3
 
         (small / "filler").unlink()

@@ -1,21 +1,21 @@
-"""Leases of real controllers, each in a network namespace of its own, whose holder is cut off by DROP, or worse.
+"""Tests lease failover on real controllers in separate network namespaces, under partitions and other faults.
 
-`unshare --net python lease_cuts.py FOLDER PLAN`: in a network of its own, with no way out of it. Under TLS. Each fault
-of the plan hits the current holder of the lease `act`, and lasts until another holder acts:
+Run it in an isolated network: `unshare --net python lease_cuts.py FOLDER PLAN`. The controllers use TLS. Each fault in
+the plan hits the current holder of the `act` lease, and lasts until another holder acts:
 
-| fault | what it is |
+| fault | effect |
 |---|---|
-| both, out, in | its host is cut off from all others: both ways, or only what goes out of it, or only what comes in |
-| pause, kill | SIGSTOP past the duration, and SIGCONT; SIGKILL, and another start |
-| leader | the database's leader is killed while all managers claim leases |
-| restart | all controllers are killed and started |
-| remove | its unit is removed by force, for good |
+| both, out, in | DROP rules cut its host off from all others: in both directions, outgoing only, or incoming only |
+| pause, kill | SIGSTOP for longer than the lease, then SIGCONT; SIGKILL, then a restart |
+| leader | the database leader is killed while all managers are claiming leases |
+| restart | all controllers are killed and restarted |
+| remove | its unit is forcibly and permanently removed |
 
-The records are checked afterwards. Tokens never fall, neither over the acts under each lease in time order nor over
+The records are checked afterwards. Tokens must never decrease, either across each lease's acts in time order or across
 the fenced writes in commit order.
 
-How soon another acts is counted from the last change of the row, as a bystander saw it: it reads the row again and
-again from outside of every cut (bystander.py).
+The failover time is measured from the row's last change, as seen by a bystander that polls the row from outside every
+cut (bystander.py).
 """
 
 from __future__ import annotations
@@ -44,14 +44,14 @@ from programs.acting_controllerd import ACT, DATABASE  # noqa: E402
 from programs.lease_holder import Act, judge  # noqa: E402
 
 TIMING = timings.for_latency()
-# For what was on its way when the cut came, and for looking.
+# Allows for messages that were in flight at the time of the cut, and for polling.
 SOON_SECONDS = 0.3
 SLACK_SECONDS = 30.0
 ROLES_SECONDS = 60.0
 
 
 class HolderRecords:
-    """What all controllers wrote down, read on from where it was read to."""
+    """The records of all controllers, read incrementally."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -74,7 +74,7 @@ class HolderRecords:
                     self.of.setdefault(told["key"], []).append(act)
 
     def latest(self) -> Act | None:
-        """Return the latest act under the lease `act`."""
+        """Return the latest act under the `act` lease."""
         self.read_on()
         return max(self.of.get(ACT.name, []), key=lambda act: act.at, default=None)
 
@@ -98,7 +98,7 @@ def wait(fact: Any, what: str, seconds: float) -> Any:
 
 
 class Story:
-    """One fault after another, each met by whoever holds the lease then, and what must come of it."""
+    """Injects a sequence of faults into the current lease holder, and checks the outcome of each."""
 
     def __init__(self, cluster: CutCluster, acts: HolderRecords, bystander: Bystander, plan: dict[str, Any]) -> None:
         self._cluster = cluster
@@ -140,7 +140,7 @@ class Story:
         other = self._first_act_by_another(first)
         waited = bystander.longest_wait(began, other.at)
         change = bystander.last_change_by(first.holder, other.at)
-        # What a paused one did before it looked at the clock again would be here, too.
+        # This also includes anything that a paused holder did before it checked the clock again.
         last = max(act.at for act in self._acts.of[ACT.name] if act.token == first.token)
         print(
             f"{seconds:g} s, {fault}{', it leads' if leads else ''}: it acted for {last - began:.2f} s, its last"
@@ -148,18 +148,19 @@ class Story:
             f" waited {waited:.2f} s"
         )
         assert last < other.at
-        # Who hears nothing of a leader that hears everything learns of the next one by a request that hangs.
+        # If the leader can receive but not send, the others only find its successor after a request times out.
         hung = TIMING.silence_seconds if leads and fault == "out" else 0.0
         assert other.at <= change + seconds + 1 + hung + waited
-        # Whose answers alone are lost has one renewal more. What a leader had sent is committed by the next one.
+        # A holder that only loses responses renews once more. Entries that a leader had sent are committed by its
+        # successor.
         more = (TIMING.renew_seconds(seconds) if fault == "in" else 0.0) + (TIMING.silence_seconds if leads else 0.0)
         assert change <= began + more + SOON_SECONDS + waited
-        # Callers' leases last up to four seconds, and the holder may have had all of them.
+        # Callers' leases last up to four seconds, and the holder may have held all of them.
         granted = lambda: self._acts.counted(began)["claimed"]  # noqa: E731
         wait(lambda: granted() or not self._busy, "others are granted leases meanwhile", 4 + SLACK_SECONDS)
 
     def _leader_dies(self, first: Act) -> None:
-        """In the midst of everybody's claims; the holder is another one, or goes with it."""
+        """Kill the leader while all managers are claiming. The holder is either another controller or dies with it."""
         leader = self._cluster.leader(int(first.holder))
         assert leader is not None
         if leader == int(first.holder):
@@ -204,22 +205,23 @@ class Story:
         return latest is not None and latest.at > moment
 
     def _all_is_well(self) -> None:
-        """Return when the next fault meets a whole cluster."""
+        """Wait until the cluster has fully recovered, ready for the next fault."""
         count = len(self.numbers)
         target = (min(3, count), max(0, count - 3), 0)
         there = lambda n: self._cluster.serving(n) and self._cluster.role_counts(n) == target  # noqa: E731
         self._cluster.wait(lambda: all(map(there, self.numbers)), f"all serve, with roles {target}", ROLES_SECONDS)
-        # One that was cut off says so before all its connections are back, which takes up to a second.
+        # A controller that was cut off reports recovery before all its connections are back, which takes up to a
+        # second.
         self._cluster.settled(count, self.numbers)
         now = time.monotonic()
         wait(lambda: self._acts_since(now + 0.5), "acts go on", self._seconds + SLACK_SECONDS)
-        # One of a few seconds may have been cut off before it had found the next leader, and made its tables there.
+        # A holder that is only seconds old may have been cut off before it found the new leader and created its tables.
         written = lambda: self._acts.counted(now)["written"]  # noqa: E731
         wait(written, "who acts writes through its fence as well", SLACK_SECONDS)
 
 
 async def written(connector: OutsideConnector) -> list[Act]:
-    """Return what was written through fences, in the order of the commits."""
+    """Return the fenced writes in commit order."""
     database = Database(connector, DATABASE)
     rows = (await database.read("SELECT id, epoch, count, holder FROM act ORDER BY id", deadline_seconds=30)).rows
     database.close()
@@ -227,8 +229,12 @@ async def written(connector: OutsideConnector) -> list[Act]:
 
 
 def main(folder: Path, plan: dict[str, Any]) -> None:
-    """`controllers` of which the first `managers` take part, a lease of `seconds`, `keys` that callers fight for, and
-    `faults`, one after another. One manager's wall clock is an hour ahead, and another's an hour behind."""
+    """Run the plan.
+
+    It specifies the number of `controllers`, how many of them are `managers`, the lease duration in `seconds`, the
+    number of `keys` that callers compete for, and the sequence of `faults`. One manager's wall clock is an hour ahead,
+    and another's is an hour behind.
+    """
     count = plan["controllers"]
     inside = {
         "managers": [str(n) for n in range(plan["managers"])],
@@ -242,7 +248,7 @@ def main(folder: Path, plan: dict[str, Any]) -> None:
         cluster.form(count)
         acts = HolderRecords(folder)
         wait(acts.latest, "somebody acts", 30)
-        # Under TLS an outsider shows the certificate of the first one it is given, and low numbers act first.
+        # With TLS, a connector presents its first controller's certificate, and low-numbered controllers act first.
         with Bystander(cluster.connector(*reversed(range(count))), ACT) as bystander:
             wait(lambda: bystander.sees_it, "the bystander sees the lease", 60)
             story = Story(cluster, acts, bystander, plan)

@@ -1,7 +1,7 @@
-"""Puts three members through all that takes memory, in rounds. tests/soak/test_memory_soak.py runs this program.
+"""Puts three members through rounds of every memory-intensive operation. Run by tests/soak/test_memory_soak.py.
 
 The data is two tables of equal size, and a migration rewrites one of them. Each row counts its changes, so every write
-can be repeated after an error, and a lost one shows.
+can be retried after an error, and a lost write is detected.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ ROW_BYTES = 4096
 PART_ROWS = 488
 FILL = f"""WITH RECURSIVE s(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM s LIMIT {PART_ROWS})
 REPLACE INTO {{table}} SELECT ? * {PART_ROWS} + i, 0, randomblob(4000) FROM s"""
-# The pauses leave the processors to others.
+# The pauses leave CPU time for other processes.
 WRITE_PAUSE_SECONDS = 0.1
 ROUND_PAUSE_SECONDS = 30
 
@@ -55,7 +55,7 @@ def run(line):
 
 
 class LimitedMembers(Served):
-    """Each member runs in its own cgroup. `peaks_mib` has the highest values that `take_peaks` has seen."""
+    """Members that each run in their own cgroup. `peaks_mib` holds the highest values that `take_peaks` has seen."""
 
     def __init__(self, root, cgroups):
         super().__init__(root, variables={"DBACCESSOR_NETWORK_LATENCY_MS": str(LATENCY_MS)})
@@ -83,7 +83,7 @@ class LimitedMembers(Served):
 
     def is_current(self, n):
         for member in range(3):
-            self.process(member)  # This fails at once if the member was killed.
+            self.process(member)  # This fails immediately if the member was killed.
         with contextlib.suppress(OSError, ValueError):
             status = json.loads(status_socket.ask(self.root / str(n)))
             members = (status.get("cluster") or {}).get("members", ())
@@ -92,7 +92,7 @@ class LimitedMembers(Served):
 
 
 class Load:
-    """`versions` has the acknowledged version of each part of each table."""
+    """The workload. `versions` holds the acknowledged version of each part of each table."""
 
     def __init__(self, members, data_bytes):
         self.members = members
@@ -227,7 +227,10 @@ def passing_databases(load):
 
 
 def restart(load):
-    """A follower loads a log of large entries. The leader stays, so that a leak would add up there."""
+    """Restart a follower, which loads a log of large entries.
+
+    The leader keeps running, so any leak accumulates there.
+    """
     load.migrate()
     load.migrate()
     n = load.members.follower()

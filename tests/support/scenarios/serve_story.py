@@ -1,4 +1,4 @@
-"""Monitors `dbaccessor serve` through its faults: `unshare --mount --net python serve_story.py STORY FOLDER`."""
+"""Monitors `dbaccessor serve` during faults: `unshare --mount --net python serve_story.py STORY FOLDER`."""
 
 import contextlib
 import datetime
@@ -26,7 +26,7 @@ from dbaccessor.support import files  # noqa: E402
 from monitoring import relations  # noqa: E402
 from system import prometheus_server, typed_commands  # noqa: E402
 
-# These are the page's addresses. The network namespace has them on its loopback device.
+# The addresses from the manual's page. They are assigned to the network namespace's loopback device.
 ADDRESSES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
 
 
@@ -114,7 +114,7 @@ def alerts(stack, disk):
     rules = yaml.safe_load(relations.RULES.read_text())
     for rule in rules["groups"][0]["rules"]:
         rule["for"] = "2s"
-        rule["expr"] = rule["expr"].replace("[1d]", "[3s]")  # This lets the story put the last backup into the past.
+        rule["expr"] = rule["expr"].replace("[1d]", "[3s]")  # This lets the scenario make the last backup look old.
     config = yaml.safe_load("\n".join(typed_commands.commands("monitor", "Prometheus for the library", 1)))
     server = prometheus_server.running(disk.parent / "prometheus", "127.0.0.1", config["scrape_configs"], rules)
     prometheus = stack.enter_context(server)

@@ -114,7 +114,7 @@ def catching_up(root, needs_snapshot):
 
 
 def lost_leader(root, is_frozen):
-    """The leader fails in the middle of a message, which the followers have reported to be arriving."""
+    """The leader fails in the middle of a message that the followers have reported as in progress."""
     with three_members(root) as (members, leader, db), ThreadPoolExecutor(1) as pool:
         followers = [root / str(n) for n in {0, 1, 2} - {leader}]
         limit_rate(100)

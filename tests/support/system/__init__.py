@@ -1,1 +1,1 @@
-"""The test's surroundings: namespaces, processes, shells, and other people's servers."""
+"""The test environment: namespaces, processes, shells and third-party servers."""

@@ -1,4 +1,4 @@
-"""A real control plane of Kubernetes, in a network namespace of its own. It has no node, so it runs no pod."""
+"""A real Kubernetes control plane in its own network namespace. It has no nodes, so it runs no pods."""
 
 import contextlib
 import json
@@ -35,7 +35,7 @@ class ControlPlane:
 
 @contextlib.contextmanager
 def running(folder: Path, program):
-    """Run etcd, the API server, and the controller of StatefulSets. `program` finds a program by its name."""
+    """Run etcd, the API server and the StatefulSet controller. `program` locates a program by name."""
     subprocess.run(["openssl", "genrsa", "-out", folder / "accounts.key"], check=True, capture_output=True)
     (folder / "tokens").write_text("test,test,1,system:masters\n")
     config = _write_client_config(folder)

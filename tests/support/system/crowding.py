@@ -1,4 +1,4 @@
-"""How much longer work takes on this machine now, for tests that have a time limit."""
+"""Estimates how much the machine's current load slows work down, for tests that have a time limit."""
 
 import os
 
@@ -6,5 +6,5 @@ from demo import pace
 
 
 def stretch() -> float:
-    """Return a factor of at least 1. `pace.slowness` alone does not see the time that other tests take."""
+    """Return a slowdown factor of at least 1. `pace.slowness` alone does not account for load from other tests."""
     return max(1.0, os.getloadavg()[0] / len(os.sched_getaffinity(0))) * pace.slowness()

@@ -1,6 +1,6 @@
 """Python's sqlite3 on the engine's SQLite, for tests that compare the results of random statements.
 
-The machine's SQLite has another version, so some random statement would sooner or later get another result there.
+The machine's SQLite is a different version, so sooner or later some random statement would give a different result.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def _import_sqlite3_on(extension: Path) -> ModuleType:
 
 @functools.cache  # The cache keeps the callback alive.
 def _format_reals_as_the_leader_does(engine: ctypes.CDLL) -> object:
-    """Give each new connection the setting of engine/src/client_sql.c."""
+    """Give each new connection the same setting as engine/src/client_sql.c."""
 
     @ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_void_p)
     def configure(connection: int) -> int:

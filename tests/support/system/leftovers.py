@@ -5,7 +5,7 @@ from pathlib import Path
 
 
 def remains(folder: Path) -> list[str]:
-    """Processes and mounts that name the folder, and what is in it but the demo's own result."""
+    """Return the processes and mounts that refer to the directory, and its contents other than the demo's result."""
     found = [f"file {path.name}" for path in folder.iterdir() if path.name != "out.json"]
     found += [
         f"mount {line.split()[1]}" for line in Path("/proc/mounts").read_text().splitlines() if str(folder) in line

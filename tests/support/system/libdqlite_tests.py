@@ -15,7 +15,7 @@ from engine import cache, download, recipe, sources, toolchain
 TESTS = dataclasses.replace(
     sources.LIBDQLITE, folders=("test/",), checksum="20ef9d94803a012fea2fe0935de81a488c729614aedde56f9fe0a71dad634031"
 )
-# The programs of libdqlite's Makefile.am, and their files below test/.
+# The test programs in libdqlite's Makefile.am, and their source files under test/.
 PROGRAMS = {
     "unit": r"unit/.*|test_.*",
     "integration": r"integration/.*",
@@ -56,7 +56,7 @@ def build(program: str) -> Path:
         return sorted(target.glob("*.o"))
 
     def make_shared(target: Path) -> None:
-        # In an archive, a program gets only the files that it uses. Some replace functions of the C library.
+        # From an archive, a program links only the files that it uses. Some of them override C library functions.
         toolchain.run(target, "ar", "rcs", "shared.a", *compile_files(_SHARED, target, "src/raft/fixture.c"))
 
     def make_program(target: Path) -> None:
@@ -75,15 +75,15 @@ def names(program: Path) -> list[str]:
 
 
 def run(program: Path, name: str, folder: Path, seconds: float) -> Result:
-    """Run one test, and end it after `seconds`. `folder` is for its files."""
+    """Run one test, and kill it after `seconds`. `folder` is for its files."""
     output = _output_of([program, "--color", "never", name], folder, seconds)
-    # A name also selects the tests that begin with it.
+    # A name also selects every test that has it as a prefix.
     _, *parts = re.split(rf"(?m)^({re.escape(name)}[^\s\[]*)", output)
     return _result(dict(zip(parts[::2], parts[1::2], strict=True)).get(name, f"it has not run:\n{output}"))
 
 
 def _output_of(command: list[str | Path], folder: Path, seconds: float) -> str:
-    """The test runs in a child of the program, so both must end."""
+    """Run a command and return its output. The test runs in a child of the program, so both must be killed."""
     environment = {"TMPDIR": str(folder), "SKIP_STRESS": "1"} | dict(os.environ)
     options = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "start_new_session": True}
     with subprocess.Popen(command, cwd=folder, env=environment, **options) as process:

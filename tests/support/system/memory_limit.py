@@ -13,7 +13,7 @@ _ROOT = Path("/sys/fs/cgroup")
 
 
 def peak_mib(pid: int) -> int:
-    """Return the highest resident size. A cgroup's own peak says little, because the page cache fills it."""
+    """Return the peak resident size. A cgroup's own peak is not useful, because it includes the page cache."""
     return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) >> 10
 
 
@@ -33,7 +33,7 @@ def parent_cgroup() -> Path | None:
 
 @contextlib.contextmanager
 def cgroup(parent: Path, limit_mib: int) -> Iterator[Path]:
-    """Yield a new cgroup that does not swap. Its processes must end with the block."""
+    """Yield a new cgroup without swap. Its processes must exit before the block does."""
     folder = Path(tempfile.mkdtemp(prefix="ha-controller-", dir=parent))
     try:
         is_v2 = (folder / "memory.max").exists()

@@ -1,4 +1,4 @@
-"""Uses the network of another process from here: a thread that joins its namespace needs no program there."""
+"""Uses another process's network from a thread that joins its namespace, so no program has to run there."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ T = TypeVar("T")
 
 
 def join(process: Path) -> None:
-    """Let this thread open its sockets where the process of this folder in /proc has its own."""
+    """Move this thread into the network namespace of the process with this /proc directory."""
     with (process / "ns/net").open() as network:
         if _libc.setns(network.fileno(), _NEW_NETWORK):
             raise OSError(ctypes.get_errno(), f"setns {process}: {os.strerror(ctypes.get_errno())}")
 
 
 def ask(process: Path, question: Callable[[], T]) -> T:
-    """Return what the function returns in a thread of its own that has joined."""
+    """Call the function on a new thread in that network namespace, and return its result."""
     with ThreadPoolExecutor(1, initializer=join, initargs=(process,)) as thread:
         return thread.submit(question).result()

@@ -1,4 +1,4 @@
-"""A new LXD for one test, as `lxd init` leaves it. It runs in namespaces of its own, without a route out."""
+"""A new LXD for one test, as `lxd init` leaves it. It runs in its own namespaces, with no route to the outside."""
 
 from __future__ import annotations
 
@@ -48,11 +48,11 @@ class OwnLxd:
 
 @contextlib.contextmanager
 def started(folder: Path) -> Iterator[OwnLxd]:
-    """Users other than root must be able to enter `folder`, because an unprivileged container is one."""
+    """Start LXD. `folder` must be accessible to users other than root, because unprivileged containers run as one."""
     home = Home(folder)
     home.lxd.mkdir()
     unshare = ("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
-    # The shell stays as process 1, which collects the processes that LXD leaves.
+    # The shell remains pid 1, and reaps the processes that LXD leaves behind.
     shell = ("bash", "-c", 'ip link set lo up; "$@" & wait', "bash")
     line = [*unshare, *shell, sys.executable, "-m", server.__name__, str(folder)]
     with home.log.open("wb") as log, subprocess.Popen(line, stdout=log, stderr=log) as outer:
@@ -67,7 +67,7 @@ def started(folder: Path) -> Iterator[OwnLxd]:
             lxd.run("lxd", "init", "--preseed", stdin=_INIT)
             yield lxd
         finally:
-            # The kernel ends all processes of the namespace with its first one, and only then does `unshare` exit.
+            # The kernel kills all processes in the namespace when its pid 1 exits, and only then does `unshare` exit.
             for first in children.read_text().split() if outer.poll() is None else ():
                 os.kill(int(first), signal.SIGKILL)
             outer.wait(_START_SECONDS)

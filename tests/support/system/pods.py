@@ -1,4 +1,4 @@
-"""Runs containers' commands without a container engine: in namespaces of their own, as the image's user, as pid 1."""
+"""Runs container commands without a container engine: in their own namespaces, as the image's user, as pid 1."""
 
 import itertools
 import json
@@ -58,7 +58,7 @@ class Namespaces:
 
 
 class Network(Namespaces):
-    """A bridge without a route out. A pod's name resolves only while the pod exists, each time to a new address."""
+    """An isolated bridge. A pod's name resolves only while the pod exists, and to a new address each time."""
 
     def __init__(self, folder):
         super().__init__()
@@ -69,13 +69,14 @@ class Network(Namespaces):
     def publish(self):
         lines = "".join(f"{address} {name}\n" for name, address in {"localhost": "127.0.0.1", **self.addresses}.items())
         self.hosts.touch()
-        with self.hosts.open("r+") as file:  # The pods have mounted this very file, and never see it empty.
+        # Write in place: the pods have mounted this file, and must never see it empty.
+        with self.hosts.open("r+") as file:
             file.write(lines.ljust(1000))
 
 
 class Pod(Namespaces):
     def __init__(self, network, image, name, mounts):
-        """`mounts` has this machine's folder for each path in the pod."""
+        """`mounts` maps each path in the pod to a directory on this machine."""
         super().__init__()
         self.network, self.image, self.name, self.containers = network, image, name, []
         self.address = f"10.85.0.{(number := next(network.numbers))}"
@@ -99,7 +100,7 @@ class Pod(Namespaces):
         self.containers.append(subprocess.Popen(self.line(command or self.image.command, environment)))
 
     def stop(self, how=signal.SIGTERM):
-        """Signal the first process of each container, the last container first. Return their exit statuses."""
+        """Signal each container's pid 1, in reverse order. Return their exit statuses."""
         statuses = []
         while self.containers:
             container = self.containers.pop()

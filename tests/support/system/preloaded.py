@@ -1,8 +1,9 @@
-"""Starts our programs as processes whose imports are already done, as forks of `localjuju.forkserver`.
+"""Starts our programs as forks of `localjuju.forkserver`, so that their imports are already done.
 
-In most tests, the imports of controllerd or hactl cost more than all their work, and there are a thousand such tests.
-Each process has its own arguments, environment and files, runs its module as `python -m` does, and exits like any
-interpreter. It is killed when its starter exits. Tests with a service manager or a shell cover the ordinary start.
+In most tests, importing controllerd or hactl costs more than all their work, and there are a thousand such tests. Each
+process has its own arguments, environment and files, runs its module as `python -m` does, and exits like any
+interpreter. It is killed when the process that started it exits. Tests that use a service manager or a shell cover
+normal startup.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ class Process:
 
 
 def ends(pidfd: int, seconds: float | None) -> bool:
-    """Return whether the process ends within this time. With None, wait until it does."""
+    """Return whether the process exits within this time. With None, wait until it does."""
     end = select.poll()
     end.register(pidfd, select.POLLIN)
     return bool(end.poll(None if seconds is None else seconds * 1000))
@@ -95,7 +96,7 @@ def ends(pidfd: int, seconds: float | None) -> bool:
 
 def start(module: str, words: Sequence[str], env: Mapping[str, str], files: tuple[int, int, int]) -> Process:
     """Run `python -m MODULE WORDS` with these as standard input, output and error."""
-    if str(_TOOLS) not in sys.path:  # Some test programs have only lib and this folder on their path.
+    if str(_TOOLS) not in sys.path:  # Some test programs have only lib and this directory on their path.
         sys.path.append(str(_TOOLS))
     from localjuju import forks
 
@@ -119,10 +120,7 @@ def environment(**more: str) -> dict[str, str]:
 
 
 def converse(module: str, words: Sequence[str], env: Mapping[str, str], errors: int = 2) -> Process:
-    """As start, with pipes to write to its standard input and to read its standard output from.
-
-    `errors`: the file that its standard error goes to.
-    """
+    """Like `start`, but with pipes for standard input and output. Standard error goes to the `errors` file."""
     (its_input, our_output), (our_input, its_output) = os.pipe(), os.pipe()
     try:
         process = start(module, words, env, (its_input, its_output, errors))
@@ -159,7 +157,7 @@ class Run:
 
 
 def _start_server(env: Mapping[str, str]) -> socket.socket:
-    """Start a fork server, and return its control socket. The server ends when that is closed."""
+    """Start a fork server and return its control socket. The server exits when that socket is closed."""
     control, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with its:
         server = subprocess.Popen([sys.executable, __file__, str(its.fileno())], env=env, pass_fds=[its.fileno()])

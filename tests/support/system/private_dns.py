@@ -1,6 +1,6 @@
-"""Runs a story with host names of its own, which the real resolver looks up. Needs root.
+"""Runs a scenario with private hostnames that the real resolver looks up. Needs root.
 
-The story has its own network with only loopback, its own /etc/hosts, and its own processes, which end with it:
+The scenario has its own loopback-only network and /etc/hosts, and its processes are killed when it finishes:
 
     def story(hosts: private_dns.Hosts, folder: Path) -> None:
         hosts.set({"db-0": "127.0.1.1", "db-1": ["127.0.1.2", "::1"]})
@@ -30,7 +30,7 @@ _ONLY_FILES = "passwd: files\ngroup: files\nhosts: files"
 
 
 class Hosts:
-    """Replaces the resolver's files in this mount namespace. A name that is not set does not exist."""
+    """Replaces the resolver's files in this mount namespace. Names that are not set do not resolve."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -55,7 +55,7 @@ class Hosts:
 
     @contextlib.contextmanager
     def silent_dns(self) -> Iterator[None]:
-        """While the block runs, the lookup of a name that is not set waits 20 s for a server on loopback."""
+        """During the block, looking up an unset name waits 20 s for an unresponsive server on loopback."""
         with socket.socket(type=socket.SOCK_DGRAM) as server:
             server.bind(("127.0.0.1", 53))
             self._write("nsswitch.conf", _ONLY_FILES + " dns")
@@ -65,18 +65,18 @@ class Hosts:
                 self._write("nsswitch.conf", _ONLY_FILES)
 
     def _write(self, name: str, text: str) -> None:
-        # The mount keeps the inode, so the file cannot be replaced. One write of a fixed size leaves it never empty.
+        # The mount pins the inode, so the file cannot be replaced. A single fixed-size write means it is never empty.
         with (self._folder / name).open("r+b", buffering=0) as file:
             file.write(f"{text}\n#".ljust(_FILE_BYTES).encode() + b"\n")
 
 
 def run(story: Callable[..., None], folder: Path, *arguments: object, seconds: float = 180) -> None:
-    """Call `story(hosts, folder, *arguments)`, a module's function, in new namespaces. Fails unless it returns."""
-    from plugins import capabilities  # The stories import this module too, and have no use for pytest.
+    """Call the module-level function `story(hosts, folder, *arguments)` in new namespaces. Fails unless it returns."""
+    from plugins import capabilities  # Imported late: scenarios import this module too, and do not need pytest.
 
     capabilities.require("namespaces")
     words = [inspect.getfile(story), story.__name__, str(folder), json.dumps(arguments)]
-    # The shell is process 1, which adopts and reaps the orphans.
+    # The shell is pid 1, and adopts and reaps orphans.
     shell = ["sh", "-c", 'ip link set lo up && "$@"; exit $?', "sh"]
     with (folder / "story.log").open("w+") as log:
         done = subprocess.run(

@@ -15,13 +15,13 @@ _PATHS = (_ROOT / "lib", _ROOT / "src", _ROOT / "tests" / "support", _ROOT / "to
 
 
 def address(change: str, address: str) -> None:
-    """`add` or `del` an address of this namespace's loopback interface. For the story."""
+    """`add` or `del` an address on this namespace's loopback interface. Called from within a scenario."""
     subprocess.run(["ip", "address", change, f"{address}/32", "dev", "lo"], check=True)
 
 
 def run_isolated(story: str, *arguments: object) -> str:
-    """Run this program where nothing but loopback is, and return what it printed. Fails unless it ends well."""
-    from plugins import capabilities  # The stories import this module too, and have no use for pytest.
+    """Run a program in a namespace with only loopback, and return its output. Fails unless it succeeds."""
+    from plugins import capabilities  # Imported late: scenarios import this module too, and do not need pytest.
 
     capabilities.require("namespaces")
     done = subprocess.run(

@@ -23,7 +23,7 @@ def program(name: str) -> str:
     """Return the path of `prometheus` or `promtool`. Skips the test if this machine has none."""
     found = shutil.which(name, path=f"{_UNPACKED}{os.pathsep}{os.environ['PATH']}")
     if found is None:
-        from plugins import capabilities  # A story imports this module too, and has no use for pytest.
+        from plugins import capabilities  # Imported late: a scenario imports this module too, and does not need pytest.
 
         capabilities.report_missing(name, "scripts/setup unpacks it if the archive has the package prometheus")
     return found
@@ -36,14 +36,14 @@ class Prometheus:
         self._url = f"http://{address}:9090"
 
     def query(self, expression: str) -> list[dict[str, Any]]:
-        """Return the series that an expression has now. Fails if Prometheus refuses the expression."""
+        """Return the current series for an expression. Fails if Prometheus rejects the expression."""
         words = urllib.parse.urlencode({"query": expression})
         with urllib.request.urlopen(f"{self._url}/api/v1/query?{words}", timeout=10) as answer:
             series: list[dict[str, Any]] = json.load(answer)["data"]["result"]
         return series
 
     def firing(self) -> set[str]:
-        """Return the names of the alerts that fire now."""
+        """Return the names of the alerts that are currently firing."""
         return {series["metric"]["alertname"] for series in self.query('ALERTS{alertstate="firing"}')}
 
     def is_ready(self) -> bool:

@@ -1,4 +1,4 @@
-"""The real LXD that the variables HA_CONTROLLER_LXD_… name, as the command `lxc` shows it."""
+"""Inspects, with the `lxc` command, the real LXD that the HA_CONTROLLER_LXD_… variables specify."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from plugins import capabilities
 
 
 def setting(name: str) -> str:
-    """Return `url`, `project`, `image` or `credential`. End the test if its variable is not set."""
+    """Return `url`, `project`, `image` or `credential`. The test does not continue if its variable is unset."""
     variable = f"HA_CONTROLLER_LXD_{name.upper()}"
     return os.environ.get(variable) or capabilities.report_missing("a real LXD", f"set {variable}")
 
@@ -42,6 +42,6 @@ def delete_containers(cluster: str) -> None:
 
 
 def is_connected(container: str) -> bool:
-    """Return whether the agent in this container says that it is logged in."""
+    """Return whether the agent in this container reports that it is logged in."""
     status = ("env", "PYTHONPATH=/var/lib/ha-agent/lib", "python3", "-m", "controller.agentd", "--status")
     return lxc("exec", container, "--", *status, check=False).returncode == 0

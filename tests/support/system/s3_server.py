@@ -1,4 +1,4 @@
-"""An S3 server on loopback under TLS: moto's, in a process of its own. It checks the signature of every request."""
+"""Runs moto's S3 server in a separate process, on loopback with TLS. It checks the signature of every request."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from xml.etree import ElementTree
 from charms.signer.src.companyca import CompanyCA, pem
 from controller.api import external_ca
 
-BEHIND_PROXY = "s3.example.test"  # The server's second name. Only `Tunnel` knows where it leads.
+BEHIND_PROXY = "s3.example.test"  # The server's second name, which only `Tunnel` can resolve.
 _PYTHON = str(Path(__file__).parents[3] / ".venv" / "bin" / "python")  # The integration suite's own lacks moto.
-# moto uses the libraries of AWS, which must neither find keys on this machine nor look for any elsewhere.
+# moto uses the AWS libraries, which must neither find credentials on this machine nor look for them elsewhere.
 _ENVIRONMENT = {
     "AWS_ACCESS_KEY_ID": "none",
     "AWS_SECRET_ACCESS_KEY": "none",
     "AWS_EC2_METADATA_DISABLED": "true",
-    "INITIAL_NO_AUTH_ACTION_COUNT": "3",  # Those that make the first user.
+    "INITIAL_NO_AUTH_ACTION_COUNT": "3",  # The requests that create the first user.
     "MOTO_PORT": "0",
     "S3_IGNORE_SUBDOMAIN_BUCKETNAME": "true",  # Otherwise moto takes a part of BEHIND_PROXY for the bucket.
 }
@@ -37,7 +37,7 @@ _EVERYTHING = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Actio
 
 @contextlib.contextmanager
 def running(folder: Path) -> Iterator[dict[str, str]]:
-    """Yield the settings for a user who may do everything, named as in the relation s3-credentials."""
+    """Yield the settings for a user with full access, with the key names of the s3-credentials relation."""
     authority, (key, request) = CompanyCA(), external_ca.request(["127.0.0.1", BEHIND_PROXY])
     (folder / "s3.pem").write_text(f"{authority.sign(request)['certificate']}\n{key}")
     command = [_PYTHON, "-m", "moto.server", "-H", "127.0.0.1", "-p", "0"]
@@ -75,7 +75,7 @@ def serving(
 
 
 class Tunnel(http.server.BaseHTTPRequestHandler):
-    """An HTTP proxy for TLS to ports on loopback. It counts in its server's attribute `tunnels`."""
+    """An HTTP proxy that tunnels TLS to loopback ports. It counts the tunnels in its server's `tunnels` attribute."""
 
     def do_CONNECT(self) -> None:
         self.server.tunnels += 1

@@ -11,7 +11,7 @@ from engine import recipe, toolchain
 from dbaccessor.dqlite import library_file
 
 _OPTIONS = (
-    "detect_leaks=0",  # Python does not free its memory at its end.
+    "detect_leaks=0",  # Python does not free its memory at exit.
     "allocator_may_return_null=1",
     "quarantine_size_mb=64",
     "hard_rss_limit_mb=3000",
@@ -28,10 +28,10 @@ class Sanitizer:
         self.library = recipe.build(variant=recipe.SANITIZER_FLAGS)
 
     def command(self) -> list[str]:
-        """Return the words to put before a program."""
+        """Return the command prefix that runs a program under the sanitizer."""
         return [
             "env",
-            # The sanitizer looks for C++'s exceptions only at its start, and gevent throws them.
+            # The sanitizer only looks up C++ exception support at startup, and gevent throws C++ exceptions.
             f"LD_PRELOAD={toolchain.sanitizer_runtime()}:libstdc++.so.6",
             f"{library_file.LIBRARY_VARIABLE}={self.library}",
             f"ASAN_OPTIONS={':'.join(_OPTIONS)}:log_path={self._folder / 'report'}",
@@ -54,7 +54,7 @@ class Sanitizer:
         return script
 
     def reports(self) -> list[str]:
-        """Return the start of each report. A refused allocation gets only a warning, and is no fault."""
+        """Return the start of each report. A rejected allocation only causes a warning, and does not count as a bug."""
         texts = (file.read_text(errors="replace") for file in sorted(self._folder.glob("report.*")))
         faults = ([line for line in text.splitlines() if "failed to allocate" not in line] for text in texts)
         return ["\n".join(lines[:_SHOWN_LINES]) for lines in faults if lines]

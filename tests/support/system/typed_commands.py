@@ -1,4 +1,4 @@
-"""Types the commands of a how-to page, word for word, in a shell that finds localjuju as `juju`."""
+"""Runs the commands from a how-to page verbatim, in a shell where `juju` is localjuju."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def commands(page: str, heading: str = "", number: int = 0) -> list[str]:
 
 
 class Terminal:
-    """A shell in an empty folder. Commands may take files from there, and leave some."""
+    """A shell in an empty directory, where commands can read and create files."""
 
     def __init__(self, client: Client, folder: Path) -> None:
         self._client = client
@@ -51,7 +51,7 @@ class Terminal:
         }
 
     def add_ssh_key(self) -> None:
-        """Make a key, and add it to the model. Juju 4.0 needs one for `juju ssh` and `juju scp`."""
+        """Generate a key and add it to the model. Juju 4.0 requires one for `juju ssh` and `juju scp`."""
         self.type("ssh-keygen -q -t ed25519 -N '' -C mine -f ../key", 'juju add-ssh-key "$(cat ../key.pub)"')
 
     def type_on(self, unit: str, *lines: str) -> str:
@@ -59,7 +59,7 @@ class Terminal:
         return self.type(*(shlex.join(self._client.on_unit(unit, ["bash", "-c", line])) for line in lines))
 
     def type_in_network(self, line: str, answers: str = "") -> str:
-        """Type a line on a machine that reaches the units. It has this Python and its hactl, and its own logins."""
+        """Type a line on a machine that can reach the units. It has this Python and its hactl, but its own logins."""
         variables = (
             f"PATH={Path(sys.executable).parent}:{os.environ['PATH']}",
             f"HA_CONTROLLER_DATA={self._folder}/logins",
@@ -68,7 +68,10 @@ class Terminal:
         return self.type(shlex.join(words), answers=answers)
 
     def type(self, *lines: str, answers: str = "") -> str:
-        """Type each line after the one before has succeeded, with `answers` on stdin. Return what all of them print."""
+        """Run the lines in order, each only if the previous one succeeded, with `answers` on stdin.
+
+        Return the output.
+        """
         printed = ""
         for line in lines:
             done = subprocess.run(

@@ -1,5 +1,5 @@
-"""A client without our client's checks, and a cluster that must survive it (docs/contribute/fault-tests.md).
+"""A client that skips our client's checks, and a cluster that must survive it (docs/contribute/fault-tests.md).
 
-A story is a generator of steps. `sql_stories`, `heavy_stories` and `message_stories` have the stories, `client` plays
-them, and `run` watches the members meanwhile.
+A scenario is a generator of steps. `sql_stories`, `heavy_stories` and `message_stories` define the scenarios, `client`
+runs them, and `run` monitors the members in the meantime.
 """

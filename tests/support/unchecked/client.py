@@ -1,4 +1,4 @@
-"""Plays stories on the leader, one after another, and remembers its last steps."""
+"""Runs scenarios against the leader one at a time, and remembers its most recent steps."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from collections.abc import Sequence
 from unchecked.link import Link
 from unchecked.steps import Connect, Kind, Leave, Send, Story, failure
 
-# After so long without an answer, the client leaves.
+# The client disconnects after this long without a response.
 _PATIENCE_SECONDS = 20
 _REMEMBERED_STEPS = 12
 _SHOWN_BYTES = 300
 
 
 class Client:
-    """`outcomes` counts how the requests have ended. `played` has the names of the stories that have sent one."""
+    """The client. `outcomes` tallies the results of its requests, and `played` names the scenarios that sent any."""
 
     def __init__(self, addresses: Sequence[str], context: ssl.SSLContext, database: str, seed: str) -> None:
         self.database = database
@@ -41,10 +41,13 @@ class Client:
         return f"the client of {self.database} with the seed {self._seed}"
 
     def play(self, stories: Sequence[Story], rounds: int | None = None, *, leaving_chance: float = 0) -> None:
-        """Play all stories in each round, until `stop`. `leaving_chance` is that of leaving after any request."""
+        """Run all scenarios in rounds until `stop`.
+
+        `leaving_chance` is the probability of disconnecting after a request.
+        """
         for _ in itertools.islice(itertools.count(), rounds):
             for story in self._random.sample(stories, len(stories)):
-                # So the choices of later stories do not depend on how far this one gets.
+                # This keeps the random choices of later scenarios independent of how far this one gets.
                 own = random.Random(self._random.randrange(2**64))
                 if self._stopped.is_set():
                     return
@@ -87,7 +90,7 @@ class Client:
         current = self._current or self._connect("{}", r)
         if isinstance(step, Leave):
             self._note(repr(step))
-            with contextlib.suppress(TimeoutError):  # The answer may be shorter.
+            with contextlib.suppress(TimeoutError):  # The response may be shorter.
                 current.skip(step.after_bytes, 1)
             self._stopped.wait(step.after_seconds)
             current.close()
@@ -109,7 +112,7 @@ class Client:
         return answer
 
     def _connect(self, database: str | None, r: random.Random) -> Link:
-        token = r.choice((0, 0, 0, 1, 7))  # Some stories pass these numbers to the token functions.
+        token = r.choice((0, 0, 0, 1, 7))  # Some scenarios pass these numbers to the token functions.
         while not self._stopped.is_set():
             with contextlib.suppress(ConnectionRefusedError):
                 self._current = Link(self._addresses, self._context, token)

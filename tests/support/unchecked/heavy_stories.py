@@ -1,4 +1,4 @@
-"""Stories whose SQL asks for more memory, stack or time than a member has. Each takes seconds."""
+"""Scenarios whose SQL needs more memory, stack or time than a member has. Each takes several seconds."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import random
 from unchecked.steps import Connect, Leave, Steps, Story, execute, failure, listed, numbers, query
 
 _MB = 1_000_000
-# A forgotten join: 2 MB of data make 4 GB.
+# A missing join condition turns 2 MB of data into 4 GB.
 _JOINED = f"{numbers(2000)}, t AS MATERIALIZED (SELECT i, hex(zeroblob(500)) AS a FROM n) SELECT {{}} FROM t, t AS u"
 _STATEMENTS_PER_REQUEST = 250
 
@@ -53,7 +53,7 @@ def large_parameters_on_many_connections(r: random.Random) -> Steps:
 
 
 def long_statement(r: random.Random) -> Steps:
-    """SQLite needs far more memory for a statement than its text has."""
+    """SQLite needs far more memory for a statement than the size of its text."""
     start, part, end = r.choice((("SELECT 1 IN (", "?1+1,", "1) AS a"), ("VALUES ", "(abs(1)),", "(1)")))
     yield query(start + part * (r.choice((1, 40)) * _MB // len(part)) + end)
 
@@ -73,7 +73,7 @@ def json_aggregates(r: random.Random) -> Steps:
 
 
 def huge_sort(r: random.Random) -> Steps:
-    """SQLite merges its temporary files with one row of each in memory."""
+    """SQLite keeps one row from each temporary file in memory while it merges them."""
     count, size = r.choice(((300_000, 1000), (70, 10 * _MB)))
     sorts = (
         "SELECT b FROM t ORDER BY -i, b",
@@ -85,7 +85,7 @@ def huge_sort(r: random.Random) -> Steps:
 
 
 def many_temporary_tables(r: random.Random) -> Steps:
-    """Each has a cache of its own."""
+    """Each temporary table has its own cache."""
     subquery = "(SELECT count(DISTINCT i || hex(zeroblob(400 + {0} % 2))) FROM n) AS a"
     yield query(f"{numbers(2500)} SELECT {listed(subquery, r.choice((50, 500)))}")
 
@@ -165,7 +165,7 @@ def endless_write(r: random.Random) -> Steps:
 
 
 def endless_transaction(r: random.Random) -> Steps:
-    """It is one request, which ends at its first error. So no statement can commit by itself."""
+    """This is a single request that stops at its first error, so no statement can commit on its own."""
     write = r.choice(("INSERT INTO endless VALUES (zeroblob(20000000))", "SAVEPOINT s; UPDATE endless SET a = a || 1"))
     yield execute("CREATE TABLE IF NOT EXISTS endless (a)")
     yield execute(f"BEGIN; INSERT INTO endless VALUES (hex(zeroblob(10000000))); {listed(write, 40, '; ')}")

@@ -1,4 +1,4 @@
-"""One connection to the leader, which sends any bytes, and skips over answers of any size."""
+"""A connection to the leader that sends arbitrary bytes and skips over responses of any size."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from unchecked import steps
 _PORT = 17666
 _CONNECT_SECONDS = 10
 _MAX_KEPT_BYTES = 1 << 20
-# The client leaves instead of reading more.
+# The client disconnects instead of reading more than this.
 _MAX_ANSWER_BYTES = 100 << 20
 _ROWS = 7
 _MORE_ROWS = b"\xee" * 8
 
 
 class EndlessAnswer(Exception):
-    """The member sends the names of the columns again and again."""
+    """The member keeps resending the column names."""
 
 
 class Link:
@@ -49,7 +49,7 @@ class Link:
         return self.ask(steps.Send(request), _CONNECT_SECONDS)
 
     def ask(self, request: steps.Send, seconds: float) -> bytes:
-        """Return the messages of the last answer, as far as they fit into a megabyte."""
+        """Return the messages of the last response, up to one megabyte."""
         self._deadline = time.monotonic() + seconds
         self._stream.settimeout(seconds)
         self._stream.sendall(request.data)
@@ -61,7 +61,7 @@ class Link:
         self._read(count)
 
     def interrupt(self) -> None:
-        """Make a call on another thread fail at once."""
+        """Make a call that is in progress on another thread fail immediately."""
         with contextlib.suppress(OSError):
             socket.socket.shutdown(self._stream, socket.SHUT_RDWR)
 

@@ -1,4 +1,4 @@
-"""Stories of malformed requests, and of requests that our client never sends. No story changes the members."""
+"""Scenarios with malformed requests, and with requests that our client never sends. None changes the membership."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _WRITE = "REPLACE INTO sent VALUES (1, random())"
 _SQL = ("SELECT ?", "SELECT ?, ?300", "REPLACE INTO sent VALUES (2, ?)", "SELECT ?; SELECT ?", "BEGIN", "COMMIT", "")
 _SQL += (_READ, _WRITE, f"{_WRITE} RETURNING *")
 _NUMBERS = (0, 1, 2, 7, 255, 256, 2**31 - 1, 2**31, 2**32 - 1, 2**32, 2**63, 2**64 - 8, 2**64 - 1)
-# `{}` is the client's own database. No name is that of the ordinary writer's database, or of a controller's.
+# `{}` is the client's own database. None of these names is the ordinary writer's database or a controller's.
 _NAMES = ("", ":memory:", "{}-wal", "{}-journal", "{}-shm", "-wal", "file:{}?mode=ro", "file:", "a/b", "größe", "?")
 _NAMES += tuple("n" * length for length in (63, 500, 512, 1020, 1024, 100_000))
 
@@ -46,7 +46,7 @@ def wrong_parameter_types(r: random.Random) -> Steps:
 
 
 def truncated_bodies(r: random.Random) -> Steps:
-    """The header has the true length of what is left."""
+    """The header has the correct length for the truncated body."""
     for _ in range(20):
         data = _statement(r).data
         yield Send(message(data[4], data[8 : r.randrange(16, len(data) + 1, 8)], data[5]), is_malformed=True)
@@ -61,7 +61,7 @@ def changed_bytes(r: random.Random) -> Steps:
 
 
 def wrong_headers(r: random.Random) -> Steps:
-    """The mark tells the proxy about locks and busy programs."""
+    """Send arbitrary header marks. The mark tells the proxy about locks and busy programs."""
     yield execute(_TABLE)
     for _ in range(10):
         data = _statement(r).data
@@ -108,7 +108,7 @@ def leaving_while_waiting_for_the_lock(r: random.Random) -> Steps:
 
 
 def any_request(r: random.Random) -> Steps:
-    """The proxy closes an application's connection at most of these."""
+    """The proxy closes an application's connection on most of these requests."""
     yield Connect(r.choice(("{}", None)))
     fields = (*map(word, _NUMBERS), word(0), word(0), text("SELECT 1"), text(""), b"endless!")
     for kind in r.choices([kind for kind in Kind if kind != Kind.OPEN], k=10):
@@ -132,7 +132,7 @@ def dumps(r: random.Random) -> Steps:
 
 
 def prepared_statements(r: random.Random) -> Steps:
-    """A node numbers a connection's statements from 0. Some ids here were never given, or are finalized."""
+    """A node numbers a connection's statements from 0. Some of these ids were never assigned, or are finalized."""
     yield execute(_TABLE)
     for _ in range(30):
         ids = struct.pack("<II", 0, r.choice((0, 0, 0, 1, 1, 2, 3, 2**32 - 1)))
@@ -144,7 +144,7 @@ def prepared_statements(r: random.Random) -> Steps:
 
 
 def interrupts(r: random.Random) -> Steps:
-    """An interrupted query may or may not get an answer of its own."""
+    """An interrupted query may or may not get its own response."""
     yield execute(_TABLE)
     interrupt = message(Kind.INTERRUPT, word(0))
     yield Send(_statement(r).data + interrupt * r.choice((1, 1, 2)))

@@ -35,7 +35,7 @@ from unchecked.link import Link
 MEMBERS = range(3)
 DATABASES = ("app-0", "app-1", "app-2")
 _MIB = 1 << 20
-# These protect the machine.
+# These limits protect the machine.
 _MAX_MEMORY_BYTES = 2800 * _MIB
 _MAX_FILE_BYTES = 1024 * _MIB
 _RECOVERY_SECONDS = 60
@@ -45,14 +45,15 @@ _NOT_SHOWN = re.compile(r"\t \d+ \d+ |  File |  <no Python|Thread 0x|Extension m
 
 
 def advised_bytes(data_bytes: int) -> int:
-    """Return the memory that docs/how-to/sizing.md advises."""
+    """Return the amount of memory that docs/how-to/sizing.md recommends."""
     return 3 * data_bytes + 512 * _MIB
 
 
 class Run:
-    """A context manager with the members and the writer. A check that fails prints all that helps to find the cause.
+    """A context manager for the members and the writer. A failed check prints diagnostics.
 
-    With a `sanitizer`, the members run under it. Otherwise they are killed if they exceed the advised memory.
+    If a `sanitizer` is given, the members run under it. Otherwise they are killed if they exceed the recommended
+    memory.
     """
 
     def __init__(self, root: Path, sanitizer: Sanitizer | None = None) -> None:
@@ -65,7 +66,7 @@ class Run:
         self._sizes = dict.fromkeys(DATABASES, 0)
         self._problem: str | None = None
         self._stack = contextlib.ExitStack()
-        self._beside = contextlib.ExitStack()  # The threads, which must end before the members do.
+        self._beside = contextlib.ExitStack()  # The threads, which must stop before the members do.
 
     def __enter__(self) -> Run:
         with contextlib.ExitStack() as stack:
@@ -97,7 +98,10 @@ class Run:
         return self.clients[-1]
 
     def watch(self, plays: Sequence[Callable[[], None]], seconds: float) -> None:
-        """Call each of `plays` on a thread, until all return or the time is over. Then check that all is well again."""
+        """Call each of `plays` on a thread until all return or time runs out.
+
+        Then check that the cluster has recovered.
+        """
         deadline = time.monotonic() + seconds
         with ThreadPoolExecutor(len(plays)) as pool:
             playing = [pool.submit(play) for play in plays]
@@ -155,7 +159,7 @@ class Run:
 
     def _limit_members(self) -> None:
         limits = {resource.RLIMIT_FSIZE: _MAX_FILE_BYTES, resource.RLIMIT_CORE: 0}
-        if self._sanitizer is None:  # The sanitizer reserves too many addresses for this limit.
+        if self._sanitizer is None:  # The sanitizer reserves too much address space for this limit.
             limits[resource.RLIMIT_DATA] = _MAX_MEMORY_BYTES
         for n, (kind, limit) in itertools.product(MEMBERS, limits.items()):
             resource.prlimit(self.cluster.pid(n), kind, (limit, limit))
@@ -258,7 +262,7 @@ def _repeating(action: Callable[[], None], pause_seconds: float) -> Iterator[Non
 
 
 def _peak_bytes(pid: int) -> int:
-    """The kernel keeps the peak, so a short one between two looks counts too."""
+    """Return the peak memory use. The kernel tracks it, so a spike between two polls is included."""
     with contextlib.suppress(OSError):
         if found := re.search(r"VmHWM:\s*(\d+) kB", Path(f"/proc/{pid}/status").read_text()):
             return 1024 * int(found[1])

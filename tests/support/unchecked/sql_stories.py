@@ -1,4 +1,4 @@
-"""Stories of well-formed requests whose SQL our client refuses or rewrites. Each takes a moment."""
+"""Scenarios with well-formed requests whose SQL our client rejects or rewrites. Each is quick."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def returning_in_a_query(r: random.Random) -> Steps:
 
 
 def shared_writes(r: random.Random) -> Steps:
-    """Several connections play this at once, so their requests meet in one transaction."""
+    """Several connections run this concurrently, so their requests share one transaction."""
     yield execute(f"{_PLAIN}; {_NEXT_WRITE}")
     statements = (*_STATEMENTS, *[_NEXT_WRITE] * 6, "", "ROLLBACK", "RELEASE guest", "SAVEPOINT guest", "VACUUM")
     statements += (
@@ -174,7 +174,7 @@ def writing_beside_an_unread_answer(r: random.Random) -> Steps:
 
 
 def rows_that_fail_a_check(r: random.Random) -> Steps:
-    """They stay, so that a later snapshot has them."""
+    """The rows are kept, so that a later snapshot contains them."""
     yield execute("CREATE TABLE IF NOT EXISTS expired (at DEFAULT CURRENT_TIMESTAMP CHECK (at >= CURRENT_TIMESTAMP))")
     yield execute("INSERT INTO expired DEFAULT VALUES")
     yield execute("CREATE TABLE IF NOT EXISTS failing (a); INSERT INTO failing VALUES ('{')")
@@ -234,7 +234,7 @@ def temporary_tables(r: random.Random) -> Steps:
 
 
 def virtual_tables(r: random.Random) -> Steps:
-    """The tables behind a virtual table get values that its module has not written."""
+    """Write values to a virtual table's shadow tables that its module did not write."""
     modules = [str(name) for (name,) in rows((yield query("PRAGMA module_list")))]
     module = r.choice(r.choice((modules or ["fts5"], ["fts3", "fts4", "fts5", "rtree"])))
     arguments = r.choice(("a, b, c", "a, b, c", "a, b, c", "", "a, content = v", "main, v, row", "a, tokenize = none"))

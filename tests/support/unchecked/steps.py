@@ -1,4 +1,4 @@
-"""The steps of a story. They encode requests without our client's code, which would refuse many of them."""
+"""The steps of a scenario. They encode requests without our client's code, which would reject many of them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from dbaccessor.dqlite.protocol import wire
 
-FAILURE = 0  # The type of an answer.
+FAILURE = 0  # A response type.
 
 
 class Kind(enum.IntEnum):
@@ -35,9 +35,10 @@ class Kind(enum.IntEnum):
 
 @dataclass(frozen=True)
 class Send:
-    """Bytes for the member. The client then reads `answers` whole answers, and gives the last to the story.
+    """Send bytes to the member, read `answers` complete responses, and pass the last one to the scenario.
 
-    If the connection ends, the story ends too, unless the bytes are malformed. It then continues on a new connection.
+    If the connection closes, the scenario ends too, unless the bytes are malformed. In that case it continues on a new
+    connection.
     """
 
     data: bytes
@@ -47,17 +48,17 @@ class Send:
 
 @dataclass(frozen=True)
 class Leave:
-    """Close the connection after so many seconds. The next Send gets a new one."""
+    """Close the connection after a delay. The next Send opens a new one."""
 
     after_seconds: float = 0
-    after_bytes: int = 0  # Read so much first.
+    after_bytes: int = 0  # Read this many bytes first.
 
 
 @dataclass(frozen=True)
 class Connect:
-    """Continue on another connection. The earlier one stays open until the story ends.
+    """Continue on another connection. The previous one stays open until the scenario ends.
 
-    `database` is the name to open, in which `{}` stands for the client's own. With None, the client opens nothing.
+    `database` is the name to open, in which `{}` is replaced by the client's own. With None, no database is opened.
     """
 
     database: str | None = "{}"
@@ -117,25 +118,25 @@ def either(r: random.Random, sql: str | bytes, *values: object) -> Send:
 
 
 def rows(answer: bytes) -> list[tuple[wire.Value, ...]]:
-    """Return the rows of a short answer, and none if it is a failure."""
+    """Return the rows of a short response, or no rows if it is a failure."""
     decoder = wire.Decoder()
     decoder.feed(answer)
     return [row for part in iter(decoder.next, None) if isinstance(part, wire.RowsPart) for row in part.rows]
 
 
 def failure(answer: bytes) -> str | None:
-    """Return the message of an answer that is a failure."""
+    """Return the message of a failure response."""
     if answer and answer[4] == FAILURE:
-        # The names of the columns and some rows may come before the code and the message.
+        # Column names and some rows may precede the code and the message.
         return answer.rstrip(b"\0").rpartition(b"\0")[2].decode(errors="replace")
     return None
 
 
 def numbers(count: int | None = None) -> str:
-    """Return the start of a statement with the table n (i). Without a count, it is endless."""
+    """Return the start of a statement that defines the table n (i). Without a count, the table is infinite."""
     return f"WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n{f' LIMIT {count}' if count else ''})"
 
 
 def listed(form: str, count: int, between: str = ", ") -> str:
-    """Return `form` so many times, with `{0}` as a counter and `{1}` as its successor."""
+    """Repeat `form`, with `{0}` as a counter and `{1}` as its successor."""
     return between.join(form.format(n, n + 1) for n in range(count))
