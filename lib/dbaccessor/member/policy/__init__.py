@@ -1,1 +1,1 @@
-"""Decides what the node should do next, in pure functions from values to an Action. Begin to read at `decide`."""
+"""Pure functions that decide what the node should do next. Start reading at `decide`."""

@@ -1,4 +1,4 @@
-"""The actions that `member.policy.decide` can return, each with its reason in one English sentence."""
+"""The actions that `member.policy.decide` can return. Each carries a one-sentence reason."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dbaccessor.state.identity import Epoch
 
 @dataclass(frozen=True)
 class Wait:
-    """Do nothing now. The status lists this wait under `topic`. `remedy` is what an operator can do, "" for nothing."""
+    """Do nothing for now. The status lists this under `topic`. `remedy` is advice for the operator, or ""."""
 
     topic: str
     reason: str
@@ -18,9 +18,9 @@ class Wait:
 
 @dataclass(frozen=True)
 class Serve:
-    """The node runs: leave it running. `notice` is a problem that an operator should see anyway.
+    """Leave the node running. `notice` is a problem to report to the operator anyway.
 
-    With `is_split`, another listed member has a second history of the cluster, so this one must not count as ready.
+    `is_split` means that another listed member has a diverging history, so this one must not be reported as ready.
     """
 
     reason: str
@@ -30,7 +30,7 @@ class Serve:
 
 @dataclass(frozen=True)
 class Inquire:
-    """Ask the other members whether this node may announce its tentative epoch, and act on their answers."""
+    """Ask the other members whether this node may announce its tentative epoch, and act on their responses."""
 
     reason: str
 
@@ -44,17 +44,17 @@ class Bootstrap:
 
 @dataclass(frozen=True)
 class Start:
-    """Start the node on the data that it has."""
+    """Start the node on its existing data."""
 
     reason: str
 
 
 @dataclass(frozen=True)
 class Join:
-    """Become a member of the running cluster through its leader (a raft name).
+    """Join the running cluster through its leader, which is identified by its raft name.
 
-    `anew`: a copy of the leader's data replaces the data of this node, which is too far behind. The leader
-    must first prove that the cluster does not need this node.
+    With `anew`, this node is too far behind, and its data is replaced with a copy of the leader's. The leader must
+    first prove that the cluster does not need this node.
     """
 
     leader: str
@@ -64,9 +64,9 @@ class Join:
 
 @dataclass(frozen=True)
 class PutAside:
-    """Stop the node, move its data away unharmed, and forget the identity.
+    """Stop the node, move its data to aside/ intact, and discard its identity.
 
-    `leader` is set if the cluster may still need the data. That node must first prove that it does not.
+    `leader` is set if the cluster may still need the data. That leader must first prove that it does not.
     """
 
     reason: str
@@ -75,7 +75,7 @@ class PutAside:
 
 @dataclass(frozen=True)
 class Forget:
-    """Discard this node's identity, as its data is gone. When it rejoins, its old Dqlite id leaves the cluster.
+    """Discard this node's identity because its data is gone. Its old Dqlite id is removed when it rejoins.
 
     `leader` must first prove that the cluster does not need this node.
     """
@@ -86,7 +86,7 @@ class Forget:
 
 @dataclass(frozen=True)
 class Supersede:
-    """A forced reconfiguration has begun a newer `epoch`. Save it to disk, close all connections, and stop the node."""
+    """Record that a forced reconfiguration has started a newer `epoch`, close all connections, and stop the node."""
 
     epoch: Epoch
     reason: str
@@ -94,10 +94,10 @@ class Supersede:
 
 @dataclass(frozen=True)
 class Reconfigure:
-    """Make this node the only member. `dropping` has the raft names of the members that are left behind.
+    """Make this node the only member. `dropping` lists the raft names of the members that are dropped.
 
-    If an operator ordered this, `gives_up` says in a sentence which writes are lost as well, "" for none. With
-    `new_id`, the node becomes a cluster of its own, which supersedes no other.
+    If an operator requested this, `gives_up` describes the writes that are also lost, or is "". With `new_id`, the node
+    becomes a separate cluster and supersedes no other.
     """
 
     dropping: tuple[str, ...]

@@ -1,7 +1,7 @@
-"""Tells this node's cluster from other clusters of the same name, and decides what to do beside one. Pure.
+"""Distinguishes this node's cluster from others with the same name, and decides what to do on meeting one. Pure.
 
-People choose the name, and most keep the default. So a cluster also has a random id, which every epoch carries
-(`Epoch.cluster_id`). docs/explanation/epochs.md has the whole rule.
+Users choose the name, and most keep the default, so a cluster also has a random id that is part of every epoch
+(`Epoch.cluster_id`). See docs/explanation/epochs.md for the full rule.
 """
 
 from __future__ import annotations
@@ -26,9 +26,10 @@ _REMEDY = (
 
 @dataclass(frozen=True)
 class ClusterIdentity:
-    """What tells this node's cluster from others.
+    """The values that distinguish this node's cluster from others.
 
-    `epoch` is None if the name is enough: the charm draws it at random, or this node has joined no cluster.
+    `epoch` is None if the name is sufficient: either the charm generated it at random, or this node has not joined a
+    cluster.
 
     `nodes` are the raft names of the members that this node remembers, and `local_node` is its own.
     """
@@ -39,20 +40,21 @@ class ClusterIdentity:
     nodes: frozenset[str] = frozenset()
 
     def includes(self, name: str, epoch: Epoch | None, node: str = "", dropped: Collection[str] = ()) -> bool:
-        """Return whether the node `node`, in this epoch of the cluster `name`, belongs to this node's cluster.
+        """Return whether `node`, which reports this cluster `name` and `epoch`, belongs to this node's cluster.
 
-        `dropped` are the raft names that it has left behind. Versions up to 0.3.0 drew a new id with each epoch. A raft
-        name is random too, so it proves a common past where the ids differ.
+        `dropped` lists the raft names that `node` has dropped. Versions up to 0.3.0 generated a new id for each epoch.
+        Raft names are random too, so a shared name proves a common history even if the ids differ.
         """
         if not name or name != self.name:
             return False
         if self.epoch is None or epoch is None or epoch.cluster_id == self.epoch.cluster_id:
             return True
-        later = max(epoch, self.epoch, key=lambda each: each.number)
-        return self.local_node in dropped or (later.has_new_id and node in self.nodes)
+        later_epoch = max(epoch, self.epoch, key=lambda candidate: candidate.number)
+        return self.local_node in dropped or (later_epoch.has_new_id and node in self.nodes)
 
 
 def of(conf: ControllerConf | None, identity: Identity | None, nodes: Iterable[str] = ()) -> ClusterIdentity:
+    """Return the identity of this node's cluster. `nodes` are the raft names of the remembered members."""
     if identity is None:
         return ClusterIdentity("" if conf is None else conf.cluster_uuid)
     epoch = None if conf is not None and conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) else identity.epoch
@@ -60,38 +62,46 @@ def of(conf: ControllerConf | None, identity: Identity | None, nodes: Iterable[s
 
 
 def notice(view: View) -> Wait | None:
-    """Return a Wait that names the listed members whose data belongs to another cluster, None if there are none."""
+    """Return a Wait that names the listed members whose data belongs to another cluster, or None if there are none."""
     return beside_foreign(view.foreign) if view.foreign else None
 
 
 def beside_foreign(foreign: Iterable[str]) -> Wait:
-    named = ", ".join(natural_order.sort(foreign))
-    return Wait("cluster", f"member {named} has the data of another cluster with the same name", _REMEDY)
+    """Return a Wait that reports that these members hold the data of another cluster with the same name."""
+    member_ids = ", ".join(natural_order.sort(foreign))
+    return Wait("cluster", f"member {member_ids} has the data of another cluster with the same name", _REMEDY)
 
 
 def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait | None:
-    """Return a Wait if the list may join two clusters, and no other member of this node's cluster is left in it.
+    """Return a Wait if the member list may combine two clusters, and lists no other member of this node's cluster.
 
-    A machine that once ran alone looks exactly like the first machine of a cluster that grows. If both started, each
-    would serve its own data under one list of members. So each first hears from the members that are new to it.
+    A machine that once ran alone is indistinguishable from the first machine of a growing cluster. If both started,
+    each would serve its own data under the same member list. Each therefore waits for a response from the newly listed
+    members.
     """
     others = {controller_of(name) for name in view.members} - {identity.controller_id}
     if not others <= {*view.foreign, *conf.departed}:
         return None
-    if view.foreign or not (unheard := view.unheard & conf.others.keys()):
+    if view.foreign or not (unheard_ids := view.unheard & conf.others.keys()):
         return notice(view)
-    named = ", ".join(natural_order.sort(unheard))
-    reason = f"this node has run alone, and will not start with a longer member list until {view.noun} {named} responds"
+    member_ids = ", ".join(natural_order.sort(unheard_ids))
+    reason = (
+        f"this node has run alone, and will not start with a longer member list until {view.noun} {member_ids} responds"
+    )
     return Wait("cluster", reason, "start the new members, or list them as departed until they are ready")
 
 
 def to_join(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wait:
-    """Return the holders whose cluster a new node joins: all, or those of the cluster that most listed members have."""
-    ids = Counter(peer.epoch.cluster_id for peer in holders if peer.epoch is not None)
-    if conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) or len(ids) <= 1:
+    """Return the holders that a new node may join. If they belong to several clusters, choose the majority's."""
+    holders_per_cluster = Counter(peer.epoch.cluster_id for peer in holders if peer.epoch is not None)
+    if conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) or len(holders_per_cluster) <= 1:
         return holders
-    ((most, count),) = ids.most_common(1)
-    if count >= quorum(len(conf.others)) and list(ids.values()).count(count) == 1:
-        return [peer for peer in holders if peer.epoch is not None and peer.epoch.cluster_id == most]
-    named = ", ".join(peer.controller_id for peer in holders)
-    return Wait("cluster", f"{conf.noun} {named} have the data of {len(ids)} clusters with the same name", _REMEDY)
+    ((largest_id, count),) = holders_per_cluster.most_common(1)
+    if count >= quorum(len(conf.others)) and list(holders_per_cluster.values()).count(count) == 1:
+        return [peer for peer in holders if peer.epoch is not None and peer.epoch.cluster_id == largest_id]
+    member_ids = ", ".join(peer.controller_id for peer in holders)
+    return Wait(
+        "cluster",
+        f"{conf.noun} {member_ids} have the data of {len(holders_per_cluster)} clusters with the same name",
+        _REMEDY,
+    )

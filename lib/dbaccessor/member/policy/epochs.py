@@ -1,4 +1,4 @@
-"""Compares the epochs of the controllers. An epoch supersedes every epoch with a lower number."""
+"""Compares the controllers' epochs. An epoch supersedes every epoch with a lower number."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from dbaccessor.state.identity import Epoch, Identity
 
 def newer_epoch(view: View, identity: Identity) -> Epoch | None:
     """Return the newest epoch that any controller has reported, or None if it is not newer than this node's."""
-    heard = [e for p in view.peers if p.answers and p.same_cluster for e in (p.epoch, p.superseded)]
-    heard.append(view.heard_epoch)
-    newer = [e for e in heard if e is not None and e.number > identity.epoch.number]
-    return max(newer, key=lambda e: e.number, default=None)
+    reported_epochs = [e for p in view.peers if p.answers and p.same_cluster for e in (p.epoch, p.superseded)]
+    reported_epochs.append(view.heard_epoch)
+    newer_epochs = [e for e in reported_epochs if e is not None and e.number > identity.epoch.number]
+    return max(newer_epochs, key=lambda e: e.number, default=None)
 
 
 def later_epoch(conf: ControllerConf, identity: Identity) -> str | None:
-    """Return a sentence that names both epochs if controller.conf has a later epoch than this node, else None."""
+    """Return a description of both epochs if controller.conf has a later epoch than this node, or else None."""
     if conf.db_epoch <= identity.epoch.number:
         return None
     return f"epoch {conf.db_epoch} was started elsewhere, but this node's data is from epoch {identity.epoch.number}"
@@ -31,7 +31,7 @@ def rival_of(one: Epoch | None, other: Epoch | None) -> bool:
 
 
 def rival_notice(view: View, identity: Identity) -> Wait | None:
-    """Return a Wait if any peer is in a rival epoch: the cluster has split, and an operator must pick one part."""
+    """Return a Wait if any peer is in a rival epoch: the cluster has split, and an operator must choose one side."""
     for peer in view.holders:
         if rival_of(identity.epoch, peer.epoch):
             return Wait(
@@ -43,7 +43,7 @@ def rival_notice(view: View, identity: Identity) -> Wait | None:
 
 
 def silent_rival_notice(view: View, identity: Identity) -> Wait | None:
-    """Return a Wait if a peer was in a rival epoch a moment ago. A few missed answers do not end a split."""
+    """Return a Wait if a peer was recently in a rival epoch. A few missed responses do not end a split."""
     for peer in view.peers:
         if rival_of(identity.epoch, peer.last_epoch) and (peer.silent_seconds or 0) < timing.ABSENT_SECONDS:
             return Wait("epoch", *remedies.split(view.conf, [peer.controller_id]))

@@ -1,8 +1,8 @@
-"""Decides whether an operator may make one node the only member, although the configuration names others. Pure.
+"""Decides whether an operator may make one node the only member, although the configuration lists others. Pure.
 
-This is for a cluster that has lost its quorum and has several controllers left (docs/how-to/recover.md).
-`force` skips two checks: whether a later epoch was begun elsewhere, and whether the silent voters could be a quorum.
-The operator then guarantees that the silent controllers are off.
+This is for a cluster that has lost its quorum but still has several controllers (docs/how-to/recover.md). `force` skips
+two checks: whether a later epoch was started elsewhere, and whether the silent voters could form a quorum. The operator
+then guarantees that the silent controllers are shut down.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ from dbaccessor.support import natural_order
 
 
 def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | str:
-    """Return the action, or one sentence that says why not and what to do instead.
+    """Return the action, or a sentence that explains why the rebuild is refused and what to do instead.
 
     `voters` are the raft names of the voters in this node's own log.
     """
     identity = view.disk.identity
     running = view.running
-    told = remedies.of(view.conf)
+    advice = remedies.of(view.conf)
     if identity is None or identity.state != "member" or identity.superseded is not None:
         return "this node is not a member of a cluster: choose one that is"
     if running is None or not running.answers:
         return (
-            f"this {view.noun}'s node is not running; {told.status} shows why, and {told.recover} works on a stopped"
-            " node"
+            f"this {view.noun}'s node is not running; {advice.status} shows why, and {advice.recover} works on a"
+            " stopped node"
         )
     if running.leader:
         return f"the cluster has a quorum: the leader is {running.leader}"
@@ -37,45 +37,46 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
         return (
             f"there has been no leader for only {running.silent_seconds:.1f} s; try again after {view.hold_seconds:g} s"
         )
-    later = "" if view.conf is None else later_epoch(view.conf, identity)
+    epoch_problem = "" if view.conf is None else later_epoch(view.conf, identity)
     refusal = (
-        _other_epoch_or_leader(view, identity)
-        or _no_voter(running.role, identity, voters)
-        or _is_behind(view, identity, running)
-        or _voters_suffice(view, identity, voters)
+        _check_epoch_and_leader(view, identity)
+        or _check_is_voter(running.role, identity, voters)
+        or _check_log_is_newest(view, identity, running)
+        or _check_quorum_is_lost(view, identity, voters)
     )
-    if not refusal and later and not force:
+    if not refusal and epoch_problem and not force:
         refusal = (
-            f"{later}: the writes made there would be lost. Start a {view.noun} from that epoch, or compare the"
-            f" members' data with {told.recover}; if you are sure that none is left, repeat with {told.force}"
+            f"{epoch_problem}: the writes made there would be lost. Start a {view.noun} from that epoch, or compare the"
+            f" members' data with {advice.recover}; if you are sure that none is left, repeat with {advice.force}"
         )
-    if refusal := refusal or ("" if force else _silent_majority(view, identity, voters)):
+    if refusal := refusal or ("" if force else _check_silent_voters(view, identity, voters)):
         return refusal
     others = tuple(n for n in view.members if controller_of(n) != identity.controller_id)
-    word = (
+    origin = (
         f"forced by the operator, who confirmed that the unreachable {view.noun}s are shut down"
         if force
         else "requested by the operator"
     )
-    gives_up = f"{later}, and the writes made there are discarded" if later else ""
-    return Reconfigure(others, f"rebuild-cluster {word}", gives_up)
+    gives_up = f"{epoch_problem}, and the writes made there are discarded" if epoch_problem else ""
+    return Reconfigure(others, f"rebuild-cluster {origin}", gives_up)
 
 
-def _other_epoch_or_leader(view: View, identity: Identity) -> str | None:
+def _check_epoch_and_leader(view: View, identity: Identity) -> str | None:
+    """Return a refusal if a peer follows a leader, or if a newer or rival epoch exists."""
     for peer in view.holders:
         if peer.leader:
-            follows = f"{view.named(peer.controller_id)} is following {peer.leader}"
-            return f"the cluster has a quorum: {follows}; fix the connection to it"
-    if newer := newer_epoch(view, identity):
-        # Refuse, because a rebuild here could begin an epoch with the same number as `newer`. The worker is about to
-        # put this node's data aside anyway.
+            following = f"{view.named(peer.controller_id)} is following {peer.leader}"
+            return f"the cluster has a quorum: {following}; fix the connection to it"
+    if superseding_epoch := newer_epoch(view, identity):
+        # Refuse, because a rebuild here could start an epoch with the same number as the newer one. The worker is about
+        # to put this node's data aside anyway.
         data = f"this node's data, from epoch {identity.epoch}"
-        return f"epoch {newer} exists: {data}, is being put aside, and the node will join that epoch"
+        return f"epoch {superseding_epoch} exists: {data}, is being put aside, and the node will join that epoch"
     rival = rival_notice(view, identity)
     return None if rival is None else f"{rival.reason}: {rival.remedy}"
 
 
-def _no_voter(role: str, identity: Identity, voters: frozenset[str]) -> str | None:
+def _check_is_voter(role: str, identity: Identity, voters: frozenset[str]) -> str | None:
     if role != "voter":
         return f"this node is a {role or 'node of unknown role'}: choose one that was a voter"
     # Check the log as well as `role`: if the log does not list this node as a voter, its list of voters may be stale.
@@ -86,9 +87,9 @@ def _no_voter(role: str, identity: Identity, voters: frozenset[str]) -> str | No
     )
 
 
-def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
+def _check_log_is_newest(view: View, identity: Identity, running: Running) -> str | None:
     """Return a refusal if any member may have a newer log, even if its node is stopped."""
-    told = remedies.of(view.conf)
+    advice = remedies.of(view.conf)
     same_epoch = [p for p in view.holders if p.epoch == identity.epoch and p.superseded is None]
     for peer in same_epoch:
         if peer.last.index or peer.empty:
@@ -100,35 +101,35 @@ def _is_behind(view: View, identity: Identity, running: Running) -> str | None:
         return (
             f"{view.named(peer.controller_id)} has data from this cluster, but its node is not running and it has not"
             " reported where its log ends: try again in a few seconds; if this persists, get that node running"
-            f" ({told.status} there shows why it is not), or, to discard the writes that only it has, stop"
-            f" {told.process} there and repeat with {told.force}"
+            f" ({advice.status} there shows why it is not), or, to discard the writes that only it has, stop"
+            f" {advice.process} there and repeat with {advice.force}"
         )
     newest = max(same_epoch, key=lambda p: (p.last, p.running), default=None)
     if newest is None or newest.last <= running.last:
         return None
-    sentence = f"{view.named(newest.controller_id)} has a newer log ({newest.last}; here {running.last})"
+    problem = f"{view.named(newest.controller_id)} has a newer log ({newest.last}; here {running.last})"
     if newest.running:
-        return f"{sentence}: run the command on {view.named(newest.controller_id)}"
+        return f"{problem}: run the command on {view.named(newest.controller_id)}"
     return (
-        f"{sentence}, but its node is not running: get that node running ({told.status} there shows why it is not), or"
-        f" use {told.recover} with its directory"
+        f"{problem}, but its node is not running: get that node running ({advice.status} there shows why it is not), or"
+        f" use {advice.recover} with its directory"
     )
 
 
-def _voters_suffice(view: View, identity: Identity, voters: frozenset[str]) -> str | None:
-    """Return a refusal if the voters that answer are a quorum: they can elect a leader by themselves."""
-    alive = {p.controller_id for p in view.holders if p.running and p.epoch == identity.epoch}
-    answering = [v for v in voters if v == identity.name or controller_of(v) in alive]
-    if len(answering) < quorum.quorum(len(voters)):
+def _check_quorum_is_lost(view: View, identity: Identity, voters: frozenset[str]) -> str | None:
+    """Return a refusal if the responding voters form a quorum, in which case they can elect a leader unaided."""
+    running_ids = {p.controller_id for p in view.holders if p.running and p.epoch == identity.epoch}
+    responding_voters = [v for v in voters if v == identity.name or controller_of(v) in running_ids]
+    if len(responding_voters) < quorum.quorum(len(voters)):
         return None
     return (
-        f"{len(answering)} of {len(voters)} voters are responding, which is a quorum: they will elect a leader"
+        f"{len(responding_voters)} of {len(voters)} voters are responding, which is a quorum: they will elect a leader"
         " automatically"
     )
 
 
-def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> str | None:
-    """Return a refusal if the silent voters could be a quorum without the others.
+def _check_silent_voters(view: View, identity: Identity, voters: frozenset[str]) -> str | None:
+    """Return a refusal if the silent voters could form a quorum without the others.
 
     The quorum is computed for one voter fewer than `voters`, because a leader among the silent voters may have demoted
     a voter (even this node) without this node's knowledge. So in a cluster of two voters, one silent voter is enough
@@ -136,16 +137,16 @@ def _silent_majority(view: View, identity: Identity, voters: frozenset[str]) -> 
     """
     departed = view.conf.departed if view.conf is not None else ()
     others = {controller_of(v) for v in voters} - {identity.controller_id, *departed}
-    silent = natural_order.sort(i for i in others if not view.peer(i).answers)
-    if not silent or len(silent) < quorum.quorum(len(voters) - 1):
+    silent_ids = natural_order.sort(i for i in others if not view.peer(i).answers)
+    if not silent_ids or len(silent_ids) < quorum.quorum(len(voters) - 1):
         return None
-    told = remedies.of(view.conf)
-    if len(silent) == 1:
+    advice = remedies.of(view.conf)
+    if len(silent_ids) == 1:
         return (
-            f"{view.named(silent[0])} is not responding and may have continued alone: revive it or, if you are sure"
-            f" that it is shut down, repeat with {told.force}"
+            f"{view.named(silent_ids[0])} is not responding and may have continued alone: revive it or, if you are sure"
+            f" that it is shut down, repeat with {advice.force}"
         )
     return (
-        f"{view.named(*silent)} are not responding, and together they could form a quorum: revive one of them or, if"
-        f" you are sure that they are all shut down, repeat with {told.force}"
+        f"{view.named(*silent_ids)} are not responding, and together they could form a quorum: revive one of them or,"
+        f" if you are sure that they are all shut down, repeat with {advice.force}"
     )

@@ -1,8 +1,8 @@
-"""The texts that tell an operator which controllers do not answer, and how to fix a problem. Pure.
+"""Messages that tell an operator which controllers are not responding, and how to fix a problem. Pure.
 
-Each mode (`dbaccessor.modes`) has its own set of remedies. `CHARM` names what to do with Juju and hactl. `IN_PROCESS`
-names functions of `dbaccessor`. `STANDALONE` names only the arguments of `connect` and `serve`, and the command
-`dbaccessor`.
+Each mode (`dbaccessor.modes`) has its own set of remedies. `CHARM` refers to Juju and hactl commands, and `IN_PROCESS`
+to `dbaccessor` functions. `STANDALONE` refers only to the arguments of `connect` and `serve`, and to the `dbaccessor`
+command.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from dbaccessor.modes import Mode
 from dbaccessor.status import GROWING, NEARLY_FULL_PERCENT, NOT_HA, VOTERS, DatabaseSize
 from dbaccessor.support import natural_order
 
-_ABSENT: Final = {
+_ABSENCE_PHRASES: Final = {
     "restart": "is restarting",
     "hold": "is stopped on purpose",
     "stop": "is not responding: it was shut down and may be restarting",
@@ -26,7 +26,7 @@ _ABSENT: Final = {
 
 _COMPARE_AUTHORITIES: Final = "compare the clocks and the authorities in ca.pem on both machines"
 
-# What replaces each command of `dbaccessor` under the charm.
+# The Juju equivalent of each `dbaccessor` subcommand.
 JUJU_COMMANDS: Final = {
     "add-member": "juju add-unit",
     "remove-member": "juju remove-unit",
@@ -37,9 +37,9 @@ JUJU_COMMANDS: Final = {
 
 @dataclass(frozen=True)
 class Remedies:
-    """Phrases for advice to operators. `process` names what to stop and start, `status` the command for details."""
+    """One mode's phrases for advice. `process` is what to stop and start, and `status` is the command for details."""
 
-    noun: str  # What these operators call a member.
+    noun: str  # The term for a member in this mode.
     process: str
     status: str
     conf: str
@@ -55,7 +55,7 @@ class Remedies:
     grow: str
     spread: str
     trust: str
-    bootstrap: str  # Added to another remedy if this controller has never had data of the cluster.
+    bootstrap: str  # Appended to another remedy if this controller has never had the cluster's data.
 
 
 CHARM: Final = Remedies(
@@ -123,7 +123,7 @@ _BY_MODE: Final = {Mode.CHARM: CHARM, Mode.IN_PROCESS: IN_PROCESS, Mode.STANDALO
 
 
 def named(conf: ControllerConf | None, controller_ids: Iterable[str]) -> str:
-    """Return these controllers as operators know them: by their Juju units, whose numbers may differ from the ids."""
+    """Format these controllers for an operator, using Juju unit names (whose numbers may differ from the ids)."""
     units = conf.units if conf is not None else {}
     ids = natural_order.sort(controller_ids)
     names = [units[i] for i in ids if i in units]
@@ -133,7 +133,7 @@ def named(conf: ControllerConf | None, controller_ids: Iterable[str]) -> str:
 
 
 def may_be_rebooting(conf: ControllerConf | None, unchanged_seconds: float) -> bool:
-    """Return whether it is too early to advise a repair. Only the charm waits, because Juju shows advice unasked."""
+    """Return whether it is too early to advise a repair. Only the charm waits, as Juju shows advice unprompted."""
     return of(conf) is CHARM and unchanged_seconds < timing.REBOOT_SECONDS
 
 
@@ -145,24 +145,26 @@ def silence(
     has_quorum: bool = True,
     rebooting: Collection[str] = (),
 ) -> tuple[str, str]:
-    """Return what is wrong if these controllers do not answer, and the remedy, "" if there is none.
+    """Return (problem, remedy) for controllers that are not responding. The remedy may be "".
 
     A controller whose unit is being removed cannot be revived, so it is named only if no other controller is silent.
     `rebooting` are the controllers for which it is too early to advise a repair.
     """
-    leaving = (*conf.departed, *conf.leaving, *conf.removed) if conf is not None else ()
-    staying = natural_order.sort(i for i in silent if i not in leaving)
-    if missing := [i for i in staying if not absences.get(i)]:
-        problem = f"{named(conf, missing)} {'is' if len(missing) == 1 else 'are'} not responding"
-        if failed := [i for i in missing if i not in rebooting]:
-            gone = of(conf).gone_with_quorum if has_quorum else of(conf).gone
-            return problem, f"revive {named(conf, failed)}, or {gone}"
+    leaving_ids = (*conf.departed, *conf.leaving, *conf.removed) if conf is not None else ()
+    staying_ids = natural_order.sort(i for i in silent if i not in leaving_ids)
+    if missing_ids := [i for i in staying_ids if not absences.get(i)]:
+        problem = f"{named(conf, missing_ids)} {'is' if len(missing_ids) == 1 else 'are'} not responding"
+        if failed_ids := [i for i in missing_ids if i not in rebooting]:
+            removal_advice = of(conf).gone_with_quorum if has_quorum else of(conf).gone
+            return problem, f"revive {named(conf, failed_ids)}, or {removal_advice}"
         return problem, "" if has_quorum else "unless this is a reboot, check the machines and the network"
-    if staying:
+    if staying_ids:
         units = conf.units if conf is not None else {}
-        held = " ".join(units.get(i, "UNIT") for i in staying if absences[i] == "hold")
-        problem = "; ".join(f"{named(conf, [i])} {_ABSENT.get(absences[i], _ABSENT['stop'])}" for i in staying)
-        return problem, f"to start it: juju run {held} start-service" if held else ""
+        held_units = " ".join(units.get(i, "UNIT") for i in staying_ids if absences[i] == "hold")
+        problem = "; ".join(
+            f"{named(conf, [i])} {_ABSENCE_PHRASES.get(absences[i], _ABSENCE_PHRASES['stop'])}" for i in staying_ids
+        )
+        return problem, f"to start it: juju run {held_units} start-service" if held_units else ""
     return f"{named(conf, silent)} {'is' if len(silent) == 1 else 'are'} being removed", ""
 
 
@@ -173,27 +175,27 @@ def no_quorum(
     absences: Mapping[str, str] = {},
     rebooting: Collection[str] = (),
 ) -> tuple[str, str]:
-    """Return a problem and its remedy, for a cluster that has no quorum because `silent` controllers do not answer.
+    """Return (problem, remedy) for a cluster that has no quorum because the `silent` controllers are not responding.
 
     A silent controller that is not in `members` has not joined yet, so it is reported as starting, not as failed.
     """
     if not silent:
         return f"no quorum, although every remaining {of(conf).noun} is responding", of(conf).rebuild
-    lost = [i for i in silent if i in members]
-    if not lost:
+    lost_ids = [i for i in silent if i in members]
+    if not lost_ids:
         return f"no quorum until {named(conf, silent)} {'has' if len(silent) == 1 else 'have'} started", ""
-    if conf is not None and conf.pending_units and set(lost) <= {*conf.removed, *conf.departed}:
-        pending = natural_order.sort(conf.pending_units)
+    if conf is not None and conf.pending_units and set(lost_ids) <= {*conf.removed, *conf.departed}:
+        pending_units = natural_order.sort(conf.pending_units)
         return (
-            f"no quorum: waiting for {', '.join(pending)} to start, because a new unit may bring newer data",
-            f"to continue without waiting: juju remove-unit --force {' '.join(pending)}",
+            f"no quorum: waiting for {', '.join(pending_units)} to start, because a new unit may bring newer data",
+            f"to continue without waiting: juju remove-unit --force {' '.join(pending_units)}",
         )
-    reason, remedy = silence(conf, lost, absences, has_quorum=False, rebooting=rebooting)
+    reason, remedy = silence(conf, lost_ids, absences, has_quorum=False, rebooting=rebooting)
     return f"no quorum: {reason}", remedy
 
 
 def split(conf: ControllerConf | None, rivals: Sequence[str]) -> tuple[str, str]:
-    """Return the problem and the remedy if these controllers are in a rival epoch."""
+    """Return (problem, remedy) for a split in which these controllers are in a rival epoch."""
     verb = "is" if len(rivals) == 1 else "are"
     problem = f"the cluster has split: {named(conf, rivals)} {verb} in a rival epoch"
     return problem, f"stop the writers, then choose which data to keep with {of(conf).recover}"
@@ -207,16 +209,20 @@ def too_few_members(conf: ControllerConf | None) -> str:
 
 
 def critical_domains(conf: ControllerConf | None, domains: Sequence[str]) -> str | None:
-    """Return the advice for a cluster that loses its quorum with any one of these failure domains; None for none."""
+    """Return advice for a cluster that would lose its quorum with any one of these failure domains, or None."""
     return f"losing zone {' or '.join(domains)} stops writes: {of(conf).spread}" if domains else None
 
 
 def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None:
-    """Return the advice for a member of `connect` or `serve` that lists more than these members; None for none."""
-    if conf is None or conf.mode is not Mode.STANDALONE or not (missing := conf.db_bind_addresses.keys() - {*members}):
+    """Return advice if a standalone member lists peers that are not among these joined `members`, or else None."""
+    if (
+        conf is None
+        or conf.mode is not Mode.STANDALONE
+        or not (missing_ids := conf.db_bind_addresses.keys() - {*members})
+    ):
         return None
-    ids = ", ".join(natural_order.sort(missing))
-    if len(missing) > 1:
+    ids = ", ".join(natural_order.sort(missing_ids))
+    if len(missing_ids) > 1:
         problem = f"members {ids} are listed but have not joined"
         return (
             f"{problem}: if they are running, see their status; otherwise start them, or use dbaccessor remove-member"
@@ -226,7 +232,7 @@ def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None
 
 
 def instead_of(command: str, conf: ControllerConf) -> str | None:
-    """Return what to do in place of one of `JUJU_COMMANDS`, None if that command works for this member."""
+    """Return what to do instead of one of the `JUJU_COMMANDS`, or None if that command works for this member."""
     if conf.mode is Mode.CHARM:
         return f"Juju manages these members, so use {JUJU_COMMANDS[command]}"
     if conf.mode is Mode.STANDALONE:
@@ -237,6 +243,7 @@ def instead_of(command: str, conf: ControllerConf) -> str | None:
 
 
 def no_address(conf: ControllerConf) -> tuple[str, str]:
+    """Return (problem, remedy) for a controller that has no address in the configuration."""
     me = conf.controller_id
     if me in conf.departed:
         return f"{of(conf).noun} {me} was removed from the cluster", of(conf).after_removal
@@ -247,18 +254,18 @@ def no_address(conf: ControllerConf) -> tuple[str, str]:
 
 
 def of(conf: ControllerConf | None) -> Remedies:
-    """Return the remedies of the member's mode. Without controller.conf, those are the charm's."""
+    """Return the remedies for the member's mode, or the charm's if there is no controller.conf."""
     return CHARM if conf is None else _BY_MODE[conf.mode]
 
 
 def nearly_full(databases: Sequence[DatabaseSize]) -> tuple[str, str]:
-    """Return the problem and its remedy for databases that are close to their limits. Neither names a present size."""
+    """Return (problem, remedy) for databases that are close to their limits. Neither includes the current size."""
     names = ", ".join(sorted(f"{database.name} (limit {database.limit_bytes >> 20} MiB)" for database in databases))
     if len(databases) == 1:
         problem = f"database {names} is over {NEARLY_FULL_PERCENT}% full"
     else:
         problem = f"databases {names} are over {NEARLY_FULL_PERCENT}% full"
-    # Only a related application has a lower limit.
+    # Only a related application's database has a lower limit.
     if any(database.limit_bytes < size_limits.MAX_DATABASE_BYTES for database in databases):
         return problem, "delete rows, or raise application-database-mib"
     return problem, "delete rows, or move tables to another database"

@@ -13,13 +13,13 @@ from dbaccessor.state.identity import Epoch, Identity
 
 @dataclass(frozen=True)
 class Disk:
-    """What the state directory contains.
+    """The contents of the state directory.
 
     - `marked_id`: the Dqlite id for which the data directory was created
     - `copied`: the data directory is not the one that was created for this identity, or has lost its marker
     - `last`: where the log of the stopped node ends; unknown until the node has been stopped for `View.hold_seconds`
-    - `damage`: why libdqlite refused to start on the data, or what is missing in a copy
-    - `held`: the clusters of which this controller once had data
+    - `damage`: why libdqlite refused to start on the data, or what is missing from a copy
+    - `held`: the clusters whose data this controller once had
     """
 
     identity: Identity | None = None
@@ -33,14 +33,14 @@ class Disk:
 
 @dataclass(frozen=True)
 class Running:
-    """The local node, if it runs.
+    """The state of the local node while it is running.
 
     - `answers`: it has just reported its leader and its members
-    - `silent_seconds`: for how long it has reported no leader, without a break
+    - `silent_seconds`: how long it has continuously reported no leader
     - `last`: where its log ends; known once the node has had no leader for `View.hold_seconds`
     - `removed_by`: the leader that has been reporting for `View.hold_seconds` that this node is not a member, or ""
-    - `co_voter`: the raft name of the other voter if this node's log names two voters, this node included; else ""
-    - `out_of_reach`: the node lacks more of the leader's data than libdqlite can send
+    - `co_voter`: the other voter's raft name if this node's log lists it and exactly one other voter; otherwise ""
+    - `out_of_reach`: the node is missing more of the leader's data than libdqlite can send
     """
 
     role: str = ""
@@ -57,21 +57,22 @@ class Running:
 class Peer:
     """What is known about another controller.
 
-    - `silent_seconds`: for how long it has been unreachable without a break. None if it was never asked
-    - `holds_data`: None while it does not answer
-    - `last`: where its log ends, whether its node runs or not; unknown (index 0) while it has a leader
+    - `silent_seconds`: how long it has been continuously unreachable; None if it has never been polled
+    - `holds_data`: None while it is not responding
+    - `last`: where its log ends, whether or not its node is running; unknown (index 0) while it has a leader
     - `empty`: its node has no vote and no log entries: it is a spare, or the leader has not added it yet
     - `name`: its node's raft name
-    - `votes`: whether it is a voter according to its own log; None if the log does not say
-    - `members`: the raft names of the members in its own log. This only words the status
-    - `copied`: its data directory is a copy, so its node does not start in this epoch
-    - `gave_up_data`: it has no identity, and its disk records that it gave up its data of this cluster
-    - `absence`: what it announced before it went silent (`dbaccessor.status.Absence`). This only words the status
-    - `distrusted`: it runs, but one of the two refuses the other's certificate. This too only words the status
-    - `last_epoch`: its epoch of this cluster before it went silent; None if it has provably stopped
-    - `tentative_epoch`: the epoch that it wants to announce, after a restore
-    - `retiring`: it is about to stop or to leave
-    - `unchanged_seconds`: for how long it has been silent, or given the same state and leader. This only delays advice
+    - `votes`: whether it is a voter according to its own log; None if the log does not list it
+    - `members`: the raft names of the members in its own log. Used only for the status text
+    - `copied`: its data directory is a copy, so its node will not start in this epoch
+    - `gave_up_data`: it has no identity, and its disk records that it gave up this cluster's data
+    - `absence`: what it announced before going silent (`dbaccessor.status.Absence`). Used only for the status text
+    - `distrusted`: it is running, but one side rejects the other's certificate. Used only for the status text
+    - `last_epoch`: its epoch in this cluster before it went silent; None if it has provably stopped
+    - `tentative_epoch`: the epoch that it intends to announce after a restore
+    - `retiring`: it is about to stop or leave
+    - `unchanged_seconds`: how long it has been silent, or has reported the same state and leader. Used only to delay
+      advice
     """
 
     controller_id: str
@@ -100,47 +101,49 @@ class Peer:
 
 @dataclass(frozen=True)
 class View:
-    """The whole input of `decide`: the configuration, the disk, the local node and the peers."""
+    """The complete input to `decide`: the configuration, the disk, the local node and the peers."""
 
     conf: ControllerConf | None
-    # What is wrong with the configuration file. This matters only if there has never been a good file.
+    # What is wrong with the configuration file. This matters only if there has never been a valid file.
     conf_problem: str | None = None
     disk: Disk = field(default_factory=Disk)
     running: Running | None = None
     peers: tuple[Peer, ...] = ()
     # The raft names of all members of this epoch that this node has ever known, itself included.
     members: tuple[str, ...] = ()
-    # The controllers that have connected to this node and are in the same epoch, but that this node does not know.
+    # Unknown controllers that have connected to this node and are in the same epoch.
     strangers: frozenset[str] = frozenset()
-    # The listed controllers whose last answer, however old, showed the data of another cluster with the same name.
+    # The listed controllers whose last response, however old, showed the data of another cluster with the same name.
     foreign: frozenset[str] = frozenset()
-    # The controllers that were added to the list while this node had data, and have not answered since.
+    # The controllers that were added to the list while this node had data, and have not responded since.
     unheard: frozenset[str] = frozenset()
     # The newest epoch of this cluster that any controller has reported, if it is newer than this node's.
     heard_epoch: Epoch | None = None
     # The highest generation of the configuration that another member recorded when it joined.
     recorded_generation: int = 0
     recorded_by: tuple[str, ...] = ()  # The controllers that recorded `recorded_generation`, () if unknown.
-    peers_asked: bool = True  # Whether this process has asked every known member at least once.
+    peers_asked: bool = True  # Whether this process has polled every known member at least once.
     # False after a reboot, until a charm hook has run or the node has started (see `after_reboot`).
     may_start: bool = True
-    # The raft names of all members, from the leader's list or, if no leader answers, from the stopped node's log.
-    # Used while `may_start` is False, and to word the status.
+    # The raft names of all members, from the leader's list or, if no leader responds, from the stopped node's log. Used
+    # while `may_start` is False, and for the status text.
     last_members: tuple[str, ...] = ()
     hold_seconds: float = 2.5
 
     def peer(self, controller_id: str) -> Peer:
-        """Return what is known of a controller. If it was never asked, return a Peer that does not answer."""
+        """Return what is known about a controller. One that has never been polled is reported as not responding."""
         return next((p for p in self.peers if p.controller_id == controller_id), Peer(controller_id))
 
     @property
     def noun(self) -> str:
+        """Return the term for a member in this mode, for use in messages."""
         return remedies.of(self.conf).noun
 
     def named(self, *controller_ids: str) -> str:
+        """Format these controllers for use in a message."""
         return remedies.named(self.conf, controller_ids)
 
     @property
     def holders(self) -> list[Peer]:
-        """Return the peers that answer and hold data of this cluster."""
+        """Return the responding peers that hold this cluster's data."""
         return [p for p in self.peers if p.answers and p.same_cluster and p.holds_data]

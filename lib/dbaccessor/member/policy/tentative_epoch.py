@@ -1,10 +1,11 @@
-"""Decides whether a member may announce the epoch that a restore, an import or a recovery has given it. Pure.
+"""Decides whether a member may announce the epoch that it got from a restore, an import or a recovery. Pure.
 
-Every member that hears of the epoch gives up its data. So the epoch is *tentative* until the member has asked the
-others again at its start: the member names it only in a field that supersedes nothing, and its node does not run.
+Every member that learns of the epoch gives up its data. The epoch is therefore *tentative* until the member has checked
+with the others again at startup. Until then, the member reports it only in a field that supersedes nothing, and its
+node does not run.
 
-Of two such members that reach each other, at most one announces its epoch. Each listens before it asks, so at least one
-sees the other. That one either gives way for good, or waits until the other has given way.
+If two such members can reach each other, at most one announces its epoch. Each starts listening before it polls, so at
+least one sees the other. That one either yields permanently, or waits until the other has yielded.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ ASKING = "asking the other members whether they are still serving, before the re
 
 @dataclass(frozen=True)
 class Other:
-    """A member that has answered with data of a cluster of this name. `backup` is as in its Identity."""
+    """A member that responded with data from a cluster of the same name. `backup` is as in its Identity."""
 
     controller_id: str
     epoch: Epoch
@@ -43,7 +44,7 @@ class Announce:
 
 @dataclass(frozen=True)
 class Withdraw:
-    """Never announce the epoch. If the member merely waited, the others' next election would cost them their data."""
+    """Never announce the epoch. If the member only waited, it would replace the others' data at their next election."""
 
     reason: str
 
@@ -52,13 +53,13 @@ Verdict = Announce | Withdraw | PutAside | Supersede | Wait
 
 
 def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Verdict:
-    """Return what becomes of the tentative epoch. `doubt` names a member that may serve, but has not answered."""
-    if yielding := _give_way(identity, others):
-        return yielding
+    """Return the verdict on the tentative epoch. `doubt` describes a member that may be serving but did not respond."""
+    if verdict := _yield_to_other(identity, others):
+        return verdict
     if any(other.is_foreign and other.has_leader for other in others):
         # Other imports wait for the serving member too. Naming one of them would hide which member has live writes.
         others = [other for other in others if not (other.is_foreign and other.is_tentative)]
-    if objection := _objection(identity, others):
+    if objection := _find_objection(identity, others):
         return Withdraw(objection)
     for other in others:
         if other.is_tentative:
@@ -75,13 +76,15 @@ def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Ver
 
 
 def withdrawn(objection: str) -> Wait:
+    """Return the Wait for a member that has withdrawn its epoch because of `objection`."""
     return Wait(TOPIC, *withdrawal(objection))
 
 
 def wait_for_restored(view: View, identity: Identity) -> Wait | None:
-    """Return a Wait if a restored member was started before every other node, and is still asking.
+    """Return a Wait if a restored member was started before any other node, and is still checking with its peers.
 
-    A silent machine delays it by ten seconds. If the others elected a leader meanwhile, it would have to withdraw.
+    A silent machine delays that check by ten seconds. If the others elected a leader in the meantime, the restored
+    member would have to withdraw.
     """
     if any(peer.running for peer in view.holders):
         return None
@@ -93,37 +96,37 @@ def wait_for_restored(view: View, identity: Identity) -> Wait | None:
     return None
 
 
-def _give_way(identity: Identity, others: Sequence[Other]) -> PutAside | Supersede | None:
+def _yield_to_other(identity: Identity, others: Sequence[Other]) -> PutAside | Supersede | None:
     for other in others:
         if not (other.is_tentative or other.is_foreign) and other.epoch.number > identity.epoch.number:
             return Supersede(other.epoch, f"epoch {other.epoch} exists; the restored data is from {identity.epoch}")
-        # This loses no write: the node has never run on its data, and the other member began with the same.
+        # No write is lost: the node has never run on its data, and the other member started from the same backup.
         is_same_backup = bool(identity.backup) and other.backup == identity.backup
-        if is_same_backup and (_goes_first(other, identity) or _serves_since_first_restore(other, identity)):
+        if is_same_backup and (_takes_precedence(other, identity) or _is_serving_same_restore(other, identity)):
             return PutAside(f"member {other.controller_id} was restored from the same backup and takes precedence")
     return None
 
 
-def _serves_since_first_restore(other: Other, identity: Identity) -> bool:
-    """Return whether the other member serves, and is behind in number only because this one was restored repeatedly."""
+def _is_serving_same_restore(other: Other, identity: Identity) -> bool:
+    """Return whether `other` is serving, and has a lower epoch only because this member was restored repeatedly."""
     first_number = None if identity.tentative is None else identity.tentative.first_number
     return other.has_leader and first_number is not None and other.epoch.number >= first_number
 
 
-def _objection(identity: Identity, others: Sequence[Other]) -> str | None:
+def _find_objection(identity: Identity, others: Sequence[Other]) -> str | None:
     is_forced = identity.tentative is not None and identity.tentative.is_forced
     for other in others:
         if other.is_foreign and not other.is_tentative:
             continue
-        if _goes_first(other, identity):
+        if _takes_precedence(other, identity):
             return f"member {other.controller_id} has started epoch {other.epoch} with different data"
         if other.has_leader and not is_forced:
             return f"member {other.controller_id} was still serving in epoch {other.epoch} when this member started"
     return None
 
 
-def _goes_first(other: Other, identity: Identity) -> bool:
-    """The higher epoch number goes first, then the epoch that is announced, and then the lower controller id."""
+def _takes_precedence(other: Other, identity: Identity) -> bool:
+    """Return whether `other` wins: by higher epoch number, then by being announced, then by lower controller id."""
     if not epochs.rival_of(identity.epoch, other.epoch):
         return other.epoch.number > identity.epoch.number
     return not other.is_tentative or natural_order.key(other.controller_id) < natural_order.key(identity.controller_id)

@@ -1,8 +1,8 @@
-"""Decides whether a peer that answers without log entries proves that it has no acknowledged write. Pure.
+"""Decides whether a peer that reports no log entries can be trusted to hold no acknowledged writes. Pure.
 
-A member that starts before its disk is mounted answers exactly like a new one. Under the charm it would not answer,
-because its controller.conf is on that disk, and the charm reports where the newest log ends. Without a charm, only an
-answer that comes from the member's own disk counts.
+A member that starts before its disk is mounted responds exactly like a new one. Under the charm it would not respond at
+all, because its controller.conf is on that disk, and the charm reports where the newest log ends. Without a charm, a
+response counts only if it is based on the member's real disk.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ REMEDY = (
 
 
 def shows_no_entries(peer: Peer) -> bool:
-    """Return whether `peer` answers, and reports no data of this cluster or an empty log."""
+    """Return whether `peer` is responding, and reports an empty log or none of this cluster's data."""
     return peer.answers and (peer.holds_data is False or (peer.same_cluster and peer.empty))
 
 
 def has_no_entries(peer: Peer, view: View) -> bool:
-    """Return whether `peer` certainly holds no log entries. Such a peer joins again when it hears of a new epoch."""
+    """Return whether `peer` certainly holds no log entries. Such a peer rejoins when it learns of a new epoch."""
     if not shows_no_entries(peer):
         return False
     conf = view.conf
@@ -35,10 +35,10 @@ def has_no_entries(peer: Peer, view: View) -> bool:
 
 
 def doubt(view: View, controller_ids: Iterable[str]) -> str | None:
-    """Return a sentence that names those of these controllers that show no entries, but may have some elsewhere."""
+    """Describe those of these controllers that report no entries but may have some elsewhere, or return None."""
     peers = map(view.peer, natural_order.sort(controller_ids))
-    doubtful = [peer.controller_id for peer in peers if shows_no_entries(peer) and not has_no_entries(peer, view)]
-    if not doubtful:
+    doubtful_ids = [peer.controller_id for peer in peers if shows_no_entries(peer) and not has_no_entries(peer, view)]
+    if not doubtful_ids:
         return None
-    who = view.noun if len(doubtful) == 1 else f"each of {view.noun}s"
-    return f"{who} {', '.join(doubtful)} is responding without its data, which may be newer"
+    subject = view.noun if len(doubtful_ids) == 1 else f"each of {view.noun}s"
+    return f"{subject} {', '.join(doubtful_ids)} is responding without its data, which may be newer"

@@ -1,4 +1,4 @@
-"""After a reboot without Juju: which members start, and that those of an ended epoch are never a quorum."""
+"""After a reboot without Juju: which members start, and that members of a superseded epoch never form a quorum."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ class Cluster:
     committed: int
 
     def members(self, controller_id: str) -> Mapping[str, str]:
-        """Return the members by the log of this controller."""
+        """Return the members according to this controller's log."""
         return self.changes[self.logs[controller_id] - 1]
 
     def votes(self, controller_id: str) -> bool:
@@ -174,7 +174,7 @@ def test_members_of_an_ended_epoch_never_elect_a_leader(tries: int):
 
 @pytest.mark.properties
 def test_start_rule_never_prevents_an_election_once_all_are_back(tries: int):
-    """Removed members may be gone for ever. A node whose log still has them starts when it hears of the leader."""
+    """Removed members may never return. A node whose log still lists them starts when it hears of the leader."""
     for seed in range(4 * tries):
         cluster = _grown(random.Random(seed), torn=0)
         awake = set(cluster.changes[-1])

@@ -1,4 +1,4 @@
-"""Clusters of one name: which nodes belong together, and what a node does beside another cluster."""
+"""Clusters with the same name: which nodes belong together, and what a node does when it meets another cluster."""
 
 import dataclasses
 
@@ -17,7 +17,7 @@ OURS = cluster_identity.of(OWN, ME, NAMES)
 STRANGER = "controller-1-999"
 
 
-def test_each_founding_draws_an_id_and_each_later_epoch_keeps_it():
+def test_each_bootstrap_generates_an_id_that_later_epochs_keep():
     first, other, copy = new_epoch(1), new_epoch(1), new_epoch(5)
     later = new_epoch(2, first.cluster_id)
 
@@ -68,7 +68,7 @@ def stopped(members, foreign):
 
 
 @pytest.mark.parametrize(("members", "foreign"), [(NAMES[:1], "1"), (NAMES, "12")])
-def test_a_node_without_fellow_members_does_not_start_beside_another_cluster(members, foreign):
+def test_node_without_peers_does_not_start_if_another_cluster_is_listed(members, foreign):
     action = decide(stopped(members, foreign))
 
     assert isinstance(action, Wait)

@@ -59,7 +59,7 @@ def test_configuration_without_an_own_address_waits_with_a_remedy():
 
 
 @pytest.mark.parametrize("stopping", ["1", "2"], ids=["the leader", "its follower"])
-def test_new_standalone_member_does_not_join_on_the_word_of_a_member_that_stops(stopping):
+def test_new_standalone_member_does_not_join_through_a_stopping_member(stopping):
     leader = member("1", name=NAMES[1], leader=NAMES[1] if stopping == "1" else "")
     follower = member("2", name=NAMES[2], leader=NAMES[1])
     view = View(conf=STANDALONE, peers=(leader, follower))
@@ -71,7 +71,7 @@ def test_new_standalone_member_does_not_join_on_the_word_of_a_member_that_stops(
 
 
 @pytest.mark.parametrize("third", [member("2", empty=True), member("2"), silent("2")])
-def test_a_new_start_is_advised_only_if_all_members_answer_without_data(third):
+def test_starting_over_is_advised_only_if_all_members_respond_without_data(third):
     action = decide(View(conf=STANDALONE, peers=(member("1", empty=True), third)))
 
     assert ("move their state directories away" in action.remedy) == third.empty
@@ -125,7 +125,7 @@ def test_an_identity_or_data_forbids_a_bootstrap():
 
 @pytest.mark.parametrize("addresses", [{"0": "10.0.0.10"}, {"0": "10.0.0.10", "1": "10.0.0.11"}])
 def test_former_holder_of_the_data_never_bootstraps_again(addresses):
-    """The founder lost its data, "bootstrapped" is not published yet, and the others are down."""
+    """The bootstrap controller lost its data, "bootstrapped" is not published yet, and the others are down."""
     c = conf(bootstrapped=False, db_bind_addresses=addresses)
     action = decide(View(conf=c, disk=Disk(held=(UUID,)), peers=(silent("1"), silent("2"))))
     assert isinstance(action, Wait)
@@ -161,7 +161,7 @@ LEADER = member("1", name=NAMES[1], leader=NAMES[1])
         ({"identity": msgspec.structs.replace(ME, superseded=E2)}, "was superseded by epoch 2"),
     ],
 )
-def test_data_of_another_cluster_or_an_old_epoch_is_put_aside_at_once(disk, sentence):
+def test_data_of_another_cluster_or_an_old_epoch_is_put_aside_immediately(disk, sentence):
     action = decide(View(conf=conf(), disk=dataclasses.replace(GOOD, **disk)))
     assert isinstance(action, PutAside)
     assert sentence in action.reason
@@ -215,7 +215,7 @@ def test_epoch_of_another_cluster_is_ignored():
 # Stopped, joining, serving
 
 
-def test_good_data_is_started_once_all_peers_were_asked():
+def test_valid_data_is_started_once_all_peers_were_asked():
     assert isinstance(decide(View(conf=conf(), disk=GOOD)), Start)
     assert decide(View(conf=conf(), disk=GOOD, peers_asked=False)).topic == "peers"  # type: ignore[union-attr]
 
@@ -290,7 +290,7 @@ def test_joining_node_starts_without_a_leader_to_offer_its_vote():
         assert isinstance(decide(View(conf=conf(), disk=joining, peers=peers)), Start)
 
 
-def test_a_joiner_does_not_choose_between_two_epochs_of_one_number():
+def test_joiner_does_not_choose_between_rival_epochs():
     peers = (member("1", leader=NAMES[1]), member("2", leader=NAMES[2], epoch=E1_OTHER))
     action = decide(View(conf=conf(), peers=peers))
     assert isinstance(action, Wait)
@@ -341,7 +341,7 @@ def test_removed_member_puts_data_aside_unless_it_has_departed():
     assert decide(View(conf=gone, disk=GOOD, running=removed, peers=peers)).topic == "removed"  # type: ignore[union-attr]
 
 
-def test_member_out_of_reach_joins_anew_only_with_a_leader():
+def test_member_too_far_behind_rejoins_only_with_a_leader():
     behind = dataclasses.replace(LONELY, leader=NAMES[1], silent_seconds=0.0, out_of_reach=True)
     view = View(conf(), disk=GOOD, running=behind, peers=(member("1", leader=NAMES[1]),))
 
@@ -352,7 +352,7 @@ def test_member_out_of_reach_joins_anew_only_with_a_leader():
     assert isinstance(decide(dataclasses.replace(view, peers=(member("1"),))), Serve)
 
 
-def test_a_peer_that_answers_nonsense_does_not_break_the_decision():
+def test_nonsensical_peer_response_does_not_break_the_decision():
     odd = Peer("1", answers=True, same_cluster=True, holds_data=True, epoch=None, leader="x")
     for disk, run in ((Disk(), None), (GOOD, None), (GOOD, LONELY)):
         assert decide(View(conf=conf(), disk=disk, running=run, peers=(odd,), members=NAMES)).reason
@@ -366,7 +366,7 @@ LATER = conf(db_epoch=2)
 @pytest.mark.parametrize("state", ["member", "joining"])
 @pytest.mark.parametrize("peers", [(silent("1"), silent("2")), (silent("1"), member("2"))])
 def test_voters_of_an_ended_epoch_wait_without_a_leader(state, peers):
-    """The founder of the later epoch is gone. Two voters of the earlier one would be a quorum on abandoned data."""
+    """The member that started the later epoch is gone. Two voters of the earlier one would be a quorum on old data."""
     disk = dataclasses.replace(GOOD, identity=msgspec.structs.replace(ME, state=state))
 
     action = decide(View(conf=LATER, disk=disk, peers=peers))

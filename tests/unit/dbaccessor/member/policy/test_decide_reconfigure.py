@@ -24,7 +24,7 @@ def test_last_survivor_reconfigures_when_all_conditions_hold():
 
 
 @pytest.mark.parametrize(("departed", "expected"), [((), Wait), (("1",), Wait), (("1", "2"), Reconfigure)])
-def test_member_of_connect_goes_on_alone_only_if_all_others_have_departed(departed, expected):
+def test_standalone_member_continues_alone_only_if_all_others_have_departed(departed, expected):
     listed = msgspec.structs.replace(SURVIVOR.conf, application="", changes=Changes(), departed=departed)
 
     assert isinstance(decide(dataclasses.replace(SURVIVOR, conf=listed)), expected)
@@ -42,7 +42,7 @@ JOINING = member("3", running=True, empty=True)
 
 
 def test_empty_joining_unit_does_not_block_reconfigure():
-    """It has an identity, but no leader is left to add it. Without this rule both would wait for ever."""
+    """It has an identity, but no leader is left to add it. Without this rule both would wait forever."""
     peers = (*SURVIVOR.peers, JOINING, blank("4"))
     added = (*NAMES, "controller-3-103")
     for view in (
@@ -87,7 +87,7 @@ def test_remedy_is_rebuild_cluster_if_all_named_controllers_hold_data():
     assert "revive" not in action.remedy
 
 
-def test_a_long_election_is_no_lost_quorum():
+def test_long_election_is_not_a_lost_quorum():
     """After a partition, a member of a higher term can make several elections fail."""
     all_run = (member("1", running=True), member("2", running=True))
     long = dataclasses.replace(LONELY, silent_seconds=6.0)

@@ -1,4 +1,4 @@
-"""Every combination of inputs to `decide` gives one action, with one reason from this table that is true."""
+"""Every combination of inputs to `decide` yields one action, whose reason is in this table and is true."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An operator's rebuild-cluster: every refusal with its sentence, and what force changes and what it does not."""
+"""The rebuild-cluster action: every refusal and its message, and which refusals force overrides."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ VOTERS = frozenset(NAMES)
 
 
 def stuck(controller_id: str, term: int = 3, index: int = 50) -> Peer:
-    """A member that answers, runs, and has no leader either."""
+    """A member that is responding and running, and has no leader either."""
     return Peer(
         controller_id,
         answers=True,
@@ -33,7 +33,7 @@ def stuck(controller_id: str, term: int = 3, index: int = 50) -> Peer:
 
 
 def stopped(controller_id: str, term: int = 3, index: int = 50) -> Peer:
-    """A member whose controllerd answers, and whose node does not run: a full disk, say."""
+    """A member whose controllerd responds but whose node is not running, for example because of a full disk."""
     return dataclasses.replace(stuck(controller_id, term, index), running=False)
 
 

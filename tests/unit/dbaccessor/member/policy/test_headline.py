@@ -1,4 +1,4 @@
-"""The two lines that `juju status` shows of a controller and its cluster: one for each situation."""
+"""The two lines that `juju status` shows for a controller and its cluster, in each situation."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ def test_unit_without_a_cluster_does_not_claim_that_there_is_none():
 
 
 @pytest.mark.parametrize(("limit_mib", "names_option"), [(1024, True), (5120, False)])
-def test_nearly_full_database_is_named_in_a_line_that_its_growth_does_not_change(limit_mib: int, names_option: bool):
+def test_line_for_a_nearly_full_database_does_not_change_as_it_grows(limit_mib: int, names_option: bool):
     def line(size_mib: int) -> Line:
         database = {"name": "shop", "size-bytes": size_mib << 20, "limit-bytes": limit_mib << 20}
         return lines(**{"nearly-full": [database]}).cluster

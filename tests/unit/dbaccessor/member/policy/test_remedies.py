@@ -1,4 +1,4 @@
-"""A user of `connect` or `serve` is sent only to commands and arguments that the wheel has."""
+"""Users of `connect` and `serve` are only referred to commands and arguments that exist in the wheel."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def texts_of(path: Path) -> Iterator[str]:
             yield node.value
 
 
-def test_only_the_sets_of_remedies_name_what_some_users_lack():
+def test_mode_specific_terms_appear_only_in_the_remedy_sets():
     found = {
         (str(path.relative_to(LIBRARY)), text)
         for path in LIBRARY.rglob("*.py")

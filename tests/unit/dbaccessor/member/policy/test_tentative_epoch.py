@@ -37,7 +37,7 @@ def seen(identity):
         (Other("2", Epoch(3, "foreign"), is_foreign=True), Wait, Wait),
     ],
 )
-def test_verdict_beside_an_announced_epoch(other, plain, forced):
+def test_verdict_when_another_epoch_is_already_announced(other, plain, forced):
     assert type(judge(restored(), [other], None)) is plain
     assert type(judge(restored(is_forced=True), [other], None)) is forced
 
@@ -48,7 +48,7 @@ def test_a_member_that_cannot_be_asked_makes_the_restored_one_wait():
     assert (type(verdict), verdict.reason) == (Wait, "DNS is silent")
 
 
-def test_of_two_restored_members_one_gives_way_and_the_other_waits_for_that():
+def test_one_of_two_restored_members_yields_and_the_other_waits_for_it():
     kinds = list(itertools.product((2, 3), ("monday", "friday", "")))
     for first, second in itertools.product(kinds, kinds):
         one = restored("1", *first)

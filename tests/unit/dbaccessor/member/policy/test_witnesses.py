@@ -1,4 +1,4 @@
-"""Without a charm, a member that answers from an empty disk lets no other go on alone."""
+"""Without a charm, a member that responds from an empty disk does not allow another to continue alone."""
 
 import dataclasses
 
@@ -22,7 +22,7 @@ VIEWS = pytest.mark.parametrize("view", [THREE, TWO, COPY], ids=["three voters",
 
 
 @VIEWS
-def test_empty_disks_are_no_witnesses(view):
+def test_empty_disk_is_not_evidence_without_a_charm(view):
     action = decide(view)
 
     assert isinstance(action, Wait)
@@ -31,27 +31,27 @@ def test_empty_disks_are_no_witnesses(view):
 
 
 @VIEWS
-def test_under_the_charm_they_are(view):
+def test_empty_disk_is_evidence_under_the_charm(view):
     charms = conf(db_bind_addresses=view.conf.db_bind_addresses)
 
     assert isinstance(decide(dataclasses.replace(view, conf=charms)), Reconfigure)
 
 
 @VIEWS
-def test_the_operator_may_name_them_as_departed(view):
+def test_empty_disk_of_a_departed_member_is_evidence(view):
     alone = conf(application="", db_bind_addresses={"0": "10.0.0.10"}, departed=("1", "2"))
 
     assert isinstance(decide(dataclasses.replace(view, conf=alone)), Reconfigure)
 
 
 @VIEWS
-def test_a_disk_that_records_giving_up_its_data_is_a_witness(view):
+def test_disk_that_records_giving_up_its_data_is_evidence(view):
     peers = tuple(dataclasses.replace(peer, gave_up_data=True) for peer in view.peers)
 
     assert isinstance(decide(dataclasses.replace(view, peers=peers)), Reconfigure)
 
 
-def test_an_empty_log_is_a_witness_only_in_a_known_node():
+def test_empty_log_is_evidence_only_in_a_known_node():
     known = tuple(member(i, empty=True, name=NAMES[int(i)]) for i in "12")
     replaced = (known[0], member("2", empty=True, name="controller-2-999"))
 
