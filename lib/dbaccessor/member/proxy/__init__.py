@@ -1,1 +1,1 @@
-"""The member's listening socket: admits callers, and copies Dqlite's bytes between the network and the node."""
+"""The member's listening socket. It admits callers, and relays Dqlite traffic between the network and the node."""

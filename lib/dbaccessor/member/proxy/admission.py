@@ -1,4 +1,4 @@
-"""Decides whether to serve another controller, from its Hello and its certificate. Does no I/O.
+"""Decides whether to serve another controller, based on its Hello and its certificate. Performs no I/O.
 
 With TLS, the handshake has already refused every caller without a valid certificate
 (`dbaccessor.network.tls.tls_contexts`).
@@ -18,31 +18,31 @@ _RETIRED = "the authority that signed the certificate of"
 
 
 class Refusal(NamedTuple):
-    """Says why a caller is refused: in one word for the metrics, and in a sentence."""
+    """Why a caller is refused: a one-word label for the metrics, and a sentence."""
 
     label: str
     reason: str
 
 
-# This is no fault, so it is neither counted nor logged.
+# This refusal is normal, so it is neither counted nor logged.
 NO_EXTRA: Final = Refusal("crowded", "half of the permitted connections are in use, and this connection is optional")
 
 
 def crowding(hello: Hello, count: int, limit: int, reason: str) -> Refusal | None:
-    """Return why there is no room beside `count` connections, or None. `reason` applies at the limit."""
+    """Return a Refusal if `count` open connections leave no room for this one. `reason` is used at the limit."""
     if hello.is_extra and count >= limit // 2:
         return NO_EXTRA
     return Refusal("crowded", reason) if count >= limit else None
 
 
 def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Collection[str] = ()) -> Refusal | None:
-    """Return why the local node must not serve `hello`, or None if it may. `own` is the node's present Answer.
+    """Return why the local node must not serve `hello`, or None if it may. `own` is the node's current Answer.
 
-    `peer` is the identity in the caller's certificate, None without TLS. With the purpose "identity", only a Hello that
-    contradicts the certificate is refused: nodes of different clusters or epochs must be able to ask each other, to
-    discover that they differ.
+    `peer` is the identity in the caller's certificate, or None without TLS. An "identity" Hello is refused only if it
+    contradicts the certificate, because nodes in different clusters or epochs must be able to poll each other to
+    discover the difference.
     """
-    if peer is not None and (reason := _false_claim(hello, peer)) is not None:
+    if peer is not None and (reason := _find_false_claim(hello, peer)) is not None:
         return Refusal("identity", reason)
     if hello.purpose not in PURPOSES:
         return Refusal("purpose", "this version does not support that connection purpose")
@@ -68,18 +68,18 @@ def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Colle
 
 
 def departure(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) -> Refusal | None:
-    """Return a Refusal if the caller is a controller that has left for good, or None if it may connect.
+    """Return a Refusal if the caller is a controller that has left permanently, or None if it may connect.
 
-    A controller has left for good if controller.conf lists it as departed, or if its certificate's authority was
-    replaced. But it may connect as long as raft lists it as a member, because the quorum that removes it may need its
-    vote. The certificate proves the controller id, but not the Dqlite id in the Hello. So raft must list a member with
+    A controller has left permanently if controller.conf lists it as departed, or if its certificate's authority was
+    replaced. It may still connect as long as raft lists it as a member, because the quorum that removes it may need its
+    vote. The certificate proves the controller id, but not the Dqlite id in the Hello, so raft must list a member with
     both ids.
     """
     if not peer.retired and peer.controller_id not in departed:
         return None
-    member = any(m.dqlite_id == hello.dqlite_id and controller_of(m.name) == peer.controller_id for m in own.members)
-    joins = hello.request is not None and hello.request.operation == "join"
-    if member and not joins:
+    is_member = any(m.dqlite_id == hello.dqlite_id and controller_of(m.name) == peer.controller_id for m in own.members)
+    is_joining = hello.request is not None and hello.request.operation == "join"
+    if is_member and not is_joining:
         return None
     if peer.controller_id in departed:
         return Refusal("lost", f"member {peer.controller_id} {_DEPARTED}")
@@ -87,20 +87,20 @@ def departure(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) 
 
 
 def is_expelled(controller_id: str, answer: Answer) -> bool:
-    """Return whether `answer` is a leader's refusal of a controller that has left for good, and is no member."""
-    left = answer.reason.endswith(_DEPARTED) or answer.reason.startswith(_RETIRED)
-    return left and answer.leading and all(controller_of(m.name) != controller_id for m in answer.members)
+    """Return whether `answer` is a leader's refusal of a controller that has left and is no longer a member."""
+    has_left = answer.reason.endswith(_DEPARTED) or answer.reason.startswith(_RETIRED)
+    return has_left and answer.leading and all(controller_of(m.name) != controller_id for m in answer.members)
 
 
 def is_credible(hello: Hello, own: Answer, peer: Peer) -> bool:
-    """Return whether to believe the Hello.
+    """Return whether the Hello can be trusted.
 
-    It must agree with the certificate. If the certificate's authority was replaced, it must not name a newer epoch.
+    It must match the certificate. If the certificate's authority was replaced, it must not announce a newer epoch.
     """
-    return _false_claim(hello, peer) is None and not (peer.retired and newer_epoch(own.epoch, hello.epoch))
+    return _find_false_claim(hello, peer) is None and not (peer.retired and newer_epoch(own.epoch, hello.epoch))
 
 
-def _false_claim(hello: Hello, peer: Peer) -> str | None:
+def _find_false_claim(hello: Hello, peer: Peer) -> str | None:
     if hello.controller_id and hello.controller_id != peer.controller_id:
         return f"the caller claims to be member {hello.controller_id}, but its certificate belongs to {peer}"
     if hello.purpose in ("raft", "copy", "membership", "drain", "program") and not hello.controller_id:

@@ -1,6 +1,6 @@
-"""Keeps what this controller tells others about itself, in each Hello of the dialer and each Answer of the proxy.
+"""Maintains the state that this controller advertises in the dialer's Hellos and the proxy's Answers.
 
-The proxy's `facts`, and the dialer's `caller` and `book`, are always replaced as a whole, because other threads read
+The proxy's `facts` and the dialer's `caller` and `book` are always replaced, never mutated, because other threads read
 them.
 """
 
@@ -23,14 +23,14 @@ from dbaccessor.network.tls import tls_contexts
 from dbaccessor.state.identity import Identity
 from dbaccessor.support.text import host_port
 
-# Each restart of a member bars its previous process. A forgotten process that still runs is barred again.
+# Every restart of a member bars its previous process. If a forgotten process is still running, it is barred again.
 _MAX_BARRED = 32
 
 
 class Advertisement:
-    """Owns this controller's identity, and gives it to the dialer and the proxy, together with the configuration.
+    """Owns this controller's identity, and passes it and the configuration to the dialer and the proxy.
 
-    Use it on the worker's loop, unless a method says otherwise. `credentials` is the folder with the certificates.
+    Use it on the worker's loop unless a method says otherwise. `credentials` is the certificate directory.
     """
 
     def __init__(self, *, dialer: dial.Dialer, proxy: Proxy, raft_dialer: RaftDialer, credentials: Path) -> None:
@@ -45,7 +45,7 @@ class Advertisement:
         self._sightings: tuple[Sighting, ...] = ()
 
     def become(self, identity: Identity | None) -> None:
-        """Use this identity from now on. Call `publish` afterwards."""
+        """Switch to this identity. Call `publish` afterwards."""
         self.identity = identity
         self._dialer.hides_epoch = identity is not None and identity.tentative is not None
         self.cluster = cluster_identity.of(self._conf, identity, self._nodes)
@@ -54,9 +54,10 @@ class Advertisement:
     def use_configuration(
         self, conf: ControllerConf | None, earlier: Mapping[str, str], nodes: Iterable[str] = ()
     ) -> None:
-        """Use this configuration. `earlier` has the last known addresses, also of controllers that `conf` omits.
+        """Apply this configuration to the dialer and the proxy.
 
-        `nodes` are the raft names of the members that this node remembers.
+        `earlier` holds the last known addresses, including those of controllers that `conf` omits. `nodes` are the raft
+        names of the members that this node remembers.
         """
         self._conf = conf
         self._nodes = tuple(nodes)
@@ -86,13 +87,15 @@ class Advertisement:
         self._proxy.admitted.stretch = timing.stretch(latency_ms)
 
     def publish(self, state: Answer) -> None:
-        """From now on, answer other controllers with this state of the local node, and with the present identity."""
+        """Set the proxy's response to other controllers, from the local node's `state` and the current identity."""
         conf = self._conf
         identity = self.identity
         if identity is None:
-            # Files without an identity may be this cluster's. Then no other node may continue as if they were gone.
-            held = conf.cluster_uuid if conf is not None and conf.bootstrapped and state.holds_data else ""
-            state = Answer(accepted=True, cluster_uuid=held, holds_data=bool(held), gave_up_data=state.gave_up_data)
+            # Files without an identity may belong to this cluster, so no other node may continue as if they were gone.
+            cluster_uuid = conf.cluster_uuid if conf is not None and conf.bootstrapped and state.holds_data else ""
+            state = Answer(
+                accepted=True, cluster_uuid=cluster_uuid, holds_data=bool(cluster_uuid), gave_up_data=state.gave_up_data
+            )
         elif identity.tentative is not None:
             state = Answer(
                 accepted=True,
@@ -130,47 +133,51 @@ class Advertisement:
         self._update_caller()
 
     def tell(self, sightings: Iterable[Sighting]) -> None:
-        """Answer with these at once: a member that returns waits for them, and the worker's step may be a long one."""
+        """Publish the sightings immediately.
+
+        A restarting member is waiting for them, and the worker's current step may be slow.
+        """
         self._sightings = tuple(sightings)
         self._proxy.facts = msgspec.structs.replace(self._proxy.facts, sightings=self._sightings)
 
     async def bar(self, process: str) -> None:
-        """Close the node's connections with this process of another member, and refuse new ones."""
+        """Ban this process of another member: close the node's connections to it, and refuse new ones."""
         if process in self._dialer.barred:
             return
         self._dialer.barred = (*self._dialer.barred, process)[-_MAX_BARRED:]
         self._proxy.facts = msgspec.structs.replace(self._proxy.facts, barred=self._dialer.barred)
 
         async def close() -> None:
-            incoming = {task: guest.hello.process for task, guest in self._proxy.admitted.guests.items()}
-            for task, other in (incoming | self._raft_dialer.processes).items():
-                if other == process:
+            incoming = {task: connection.hello.process for task, connection in self._proxy.admitted.guests.items()}
+            for task, peer_process in (incoming | self._raft_dialer.processes).items():
+                if peer_process == process:
                     task.cancel()
 
         await self._proxy.thread.call(close())
 
     def is_foreign(self, answer: Answer) -> bool:
-        """Return whether the answer comes from another cluster with the same name. Any thread may call this."""
-        own = self.cluster
-        named_alike = bool(own.name) and answer.cluster_uuid == own.name
-        return named_alike and not own.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
+        """Return whether the response comes from another cluster with the same name. Any thread may call this."""
+        cluster = self.cluster
+        has_same_name = bool(cluster.name) and answer.cluster_uuid == cluster.name
+        return has_same_name and not cluster.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
 
     def _keyring(self, conf: ControllerConf | None) -> tls_contexts.Keyring | None:
-        """Return the certificates, None if TLS is off. Keep the existing ones, unless the controller id is new."""
+        """Return the keyring, or None if TLS is off. The existing one is reused unless the controller id changed."""
         if conf is None or conf.tls == "off":
             return None
-        before = self._dialer.keyring
-        if before is not None and before.controller_id == conf.controller_id:
-            return before
+        keyring = self._dialer.keyring
+        if keyring is not None and keyring.controller_id == conf.controller_id:
+            return keyring
         return tls_contexts.Keyring(self._credentials, conf.controller_id)
 
     def _update_caller(self) -> None:
-        me = self.identity
-        configured = self._conf.controller_id if self._conf is not None else ""
-        # Beside another controller's data, call under the configured id: the certificate allows no other.
-        if me is None or (configured not in ("", me.controller_id) and not self._proxy.facts.running):
-            caller = dial.Caller(controller_id=configured)
+        identity = self.identity
+        configured_id = self._conf.controller_id if self._conf is not None else ""
+        # If the data on disk belongs to another controller, dial with the configured id, because the certificate is
+        # only valid for that one.
+        if identity is None or (configured_id not in ("", identity.controller_id) and not self._proxy.facts.running):
+            caller = dial.Caller(controller_id=configured_id)
         else:
-            caller = dial.Caller(me.cluster_uuid, me.epoch, me.controller_id, me.dqlite_id)
+            caller = dial.Caller(identity.cluster_uuid, identity.epoch, identity.controller_id, identity.dqlite_id)
         if caller != self._dialer.caller:
             self._dialer.caller = caller

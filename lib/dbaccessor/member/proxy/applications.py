@@ -1,7 +1,7 @@
-"""Serves the connections of applications, whose credentials open one database each (`dbaccessor.network.tls.grants`).
+"""Serves application connections, whose credentials each open one database (`dbaccessor.network.tls.grants`).
 
-The proxy hands such a connection over before it answers the first Hello. So an application reaches none of the code
-that serves members, and the worker never sees its Hello, which could announce a newer epoch.
+The proxy hands over such a connection before responding to the first Hello. An application therefore reaches none of
+the code that serves members, and the worker never sees its Hello, which could announce a newer epoch.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.network.tls_stream import Stream
 from dbaccessor.support import ticks
 
-# To find the leader, to send it statements, and to confirm a read with the voters.
+# A client needs these to find the leader, send it statements, and confirm a read with the voters.
 PURPOSES: Final = ("identity", "client", "terms")
 _REVOKED: Final = Refusal("lost", "this credential's access has been revoked or changed")
 
@@ -36,7 +36,7 @@ _REVOKED: Final = Refusal("lost", "this credential's access has been revoked or 
 class Applications:
     """The open connections of all applications. Use it on the proxy's loop.
 
-    `grants` returns the grants in force, and `terms` the node's raft terms. `Advertisement` replaces `addresses`.
+    `grants` returns the current grants, and `terms` the node's raft terms. `Advertisement` replaces `addresses`.
     """
 
     admitted: Admitted
@@ -47,12 +47,14 @@ class Applications:
     connections: dict[asyncio.Task[Any], tuple[str, Grant]] = field(default_factory=dict)
 
     def admit(self, task: asyncio.Task[Any], ip: str, grant: Grant, hello: Hello) -> Refusal | None:
-        """Count the connection that `task` serves, or return why it is refused."""
+        """Register the connection that `task` serves, or return why it is refused."""
         if grant not in self.grants():
             return _REVOKED
         count = sum(other == grant for _, other in self.connections.values())
-        full = f"{grant.database} has reached its limit of {grant.max_connections} connections: use smaller pools"
-        if refusal := admission.crowding(hello, count, grant.max_connections, full):
+        limit_reason = (
+            f"{grant.database} has reached its limit of {grant.max_connections} connections: use smaller pools"
+        )
+        if refusal := admission.crowding(hello, count, grant.max_connections, limit_reason):
             return refusal
         self.connections[task] = ip, grant
         task.add_done_callback(self.connections.pop)
@@ -65,40 +67,40 @@ class Applications:
         await stream.close_gracefully()
 
     async def serve(self, task: asyncio.Task[Any], stream: Stream, hello: Hello) -> None:
-        """Serve an admitted connection from its first Hello to its end. Raises OSError and EOFError."""
+        """Serve an admitted connection from its first Hello until it closes. Raises OSError and EOFError."""
         ip, grant = self.connections[task]
         peer = Peer("", grant=grant)
         while True:
             async with asyncio.timeout(revocation.IDLE_CLIENT_SECONDS):
-                own = await self.admitted.facts()
-                if refusal := _refusal(hello, own, peer):
+                own_answer = await self.admitted.facts()
+                if refusal := _refusal(hello, own_answer, peer):
                     await self.refuse(stream, ip, grant, refusal)
                     return
-                await stream.write(handshake.encode(self._answer(own)))
+                await stream.write(handshake.encode(self._filter_answer(own_answer)))
                 if hello.purpose != "identity":
                     break
-                await asyncio.sleep(0)  # A caller that sends many questions at once must not delay raft.
+                await asyncio.sleep(0)  # A caller that pipelines many requests must not delay raft.
                 header = await stream.read_exactly(handshake.HEADER.size)
                 hello = handshake.decode(Hello, await stream.read_exactly(handshake.body_length(header)))
         if hello.purpose == "client":
-            guest = Accepted(ip, hello, peer)
-            self.admitted.add(task, guest)
-            await self._serve_client(stream, guest, grant, own.dqlite_id)
-        elif (terms := self.terms()) is not None and terms.dqlite_id == own.dqlite_id:
+            connection = Accepted(ip, hello, peer)
+            self.admitted.add(task, connection)
+            await self._serve_client(stream, connection, grant, own_answer.dqlite_id)
+        elif (terms := self.terms()) is not None and terms.dqlite_id == own_answer.dqlite_id:
             await TermServer(stream, terms, self.terms).run()
 
     async def watch(self) -> None:
-        """Close the connections whose grant is gone, or has other limits now. Runs until cancelled."""
+        """Close the connections whose grant was revoked or has different limits. Runs until cancelled."""
         while True:
             await ticks.next_tick(revocation.POLL_SECONDS)
-            in_force = self.grants() if self.connections else ()
+            grants = self.grants() if self.connections else ()
             for task, (ip, grant) in self.connections.items():
-                if grant not in in_force:
+                if grant not in grants:
                     self._log(ip, grant, _REVOKED)
                     task.cancel()
 
-    def _answer(self, own: Answer) -> Answer:
-        """Return only what a client needs. With the addresses, it finds a new member before its charm tells it."""
+    def _filter_answer(self, own: Answer) -> Answer:
+        """Return only the fields that a client needs. The addresses let it find a new member before its charm does."""
         return Answer(
             accepted=True,
             controller_id=own.controller_id,
@@ -108,37 +110,39 @@ class Applications:
             running=own.running,
             leading=own.leading,
             address=own.address,
-            # A client follows only a sighting that names a process. The real tokens are for members.
+            # A client only follows a sighting that has a process token. The real tokens are reserved for members.
             sightings=tuple(Sighting(member, address, "listed") for member, address in self.addresses.items()),
         )
 
-    async def _serve_client(self, stream: Stream, guest: Accepted, grant: Grant, dqlite_id: int) -> None:
-        with await local_node.open_socket(dqlite_id) as inner:
+    async def _serve_client(self, stream: Stream, connection: Accepted, grant: Grant, dqlite_id: int) -> None:
+        with await local_node.open_socket(dqlite_id) as node_socket:
             try:
-                is_open = await confinement.open_database(stream, Stream(inner), grant, dqlite_id)
+                is_open = await confinement.open_database(stream, Stream(node_socket), grant, dqlite_id)
             except confinement.Forbidden as error:
-                self._log(guest.ip, grant, Refusal("purpose", str(error)))
+                self._log(connection.ip, grant, Refusal("purpose", str(error)))
                 is_open = False
             if not is_open:
                 await stream.close_gracefully()
                 return
-            await self._relay(stream, inner, guest, grant)
+            await self._relay(stream, node_socket, connection, grant)
 
-    async def _relay(self, stream: Stream, inner: socket.socket, guest: Accepted, grant: Grant) -> None:
-        """Copy the requests that follow the Open, and their responses."""
+    async def _relay(self, stream: Stream, node_socket: socket.socket, connection: Accepted, grant: Grant) -> None:
+        """Relay the requests that follow the Open, and their responses."""
         requests = confinement.RequestFilter()
-        owed = PendingResponses(asyncio.get_running_loop().time)
-        owed.asked(memoryview(wire.HELLO))
+        pending = PendingResponses(asyncio.get_running_loop().time)
+        pending.asked(memoryview(wire.HELLO))
 
         def to_node(data: memoryview) -> memoryview:
             try:
                 return requests.feed(data)
             except confinement.Forbidden as error:
-                self._log(guest.ip, grant, Refusal("purpose", str(error)))  # The pump ends without a word.
+                self._log(connection.ip, grant, Refusal("purpose", str(error)))  # The pump closes without logging.
                 raise
 
-        guest.pump = Pump(stream, inner, node=True, owed=owed, arriving=to_node, is_draining=self.is_draining)
-        await guest.pump.run()
+        connection.pump = Pump(
+            stream, node_socket, node=True, owed=pending, arriving=to_node, is_draining=self.is_draining
+        )
+        await connection.pump.run()
 
     def _log(self, ip: str, grant: Grant, refusal: Refusal) -> None:
         self.admitted.count_and_log(ip, refusal.label, f"refused {Peer('', grant=grant)}: {refusal.reason}")

@@ -1,7 +1,7 @@
-"""Tells the leader whether a silent program is only busy, so that the program can keep its transaction.
+"""Tells the leader whether a silent program is merely busy, so that the program can keep its transaction.
 
-A program sends no heartbeats during a call that holds the GIL. Its Hello names its process and the member on its
-machine. The leader asks that member, which then reports on the process several times a second.
+A program sends no heartbeats during a call that holds the GIL. Its Hello identifies its process and the member on its
+machine. The leader asks that member, which then reports the state of the process several times a second.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ _RETRY_SECONDS: Final = 1.0
 
 
 class Inquiry:
-    """Follows one silent program until `close`. Each report that it runs is valid for `valid_seconds`."""
+    """Monitors one silent program until `close`. Each report that it is running is valid for `valid_seconds`."""
 
     def __init__(self, dialer: Dialer, program: Program, valid_seconds: float, group: asyncio.TaskGroup) -> None:
         self._valid_seconds = valid_seconds
         self._busy_until = time.monotonic() + dialer.timing.ask_seconds  # The first report needs a new connection.
-        self._task = group.create_task(_follow(dialer, program, self._take_report))
+        self._task = group.create_task(_poll_program(dialer, program, self._record_report))
 
     @property
     def is_busy(self) -> bool:
@@ -38,17 +38,17 @@ class Inquiry:
     def close(self) -> None:
         self._task.cancel()
 
-    def _take_report(self, is_running: bool) -> None:
+    def _record_report(self, is_running: bool) -> None:
         self._busy_until = time.monotonic() + self._valid_seconds if is_running else 0.0
 
 
-async def _follow(dialer: Dialer, program: Program, on_report: Callable[[bool], None]) -> None:
-    """Tell `on_report` again and again whether the program is known to run. Runs until cancelled."""
+async def _poll_program(dialer: Dialer, program: Program, on_report: Callable[[bool], None]) -> None:
+    """Repeatedly call `on_report` with whether the program is known to be running. Runs until cancelled."""
     while program.member == dialer.caller.name:
         on_report(processes.is_running(program.process))
         await asyncio.sleep(_REPORT_SECONDS)
     while True:
-        with contextlib.suppress(OSError, EOFError):  # The member is down, or of version 0.4.0.
+        with contextlib.suppress(OSError, EOFError):  # The member is down, or runs version 0.4.0.
             reader, writer = await dialer.open_stream(program.member, "program")
             try:
                 writer.write(handshake.encode(program))

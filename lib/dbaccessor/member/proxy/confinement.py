@@ -1,4 +1,4 @@
-"""Limits an application's connection to the database of its grant.
+"""Confines an application's connection to the database in its grant.
 
 `open_database` relays one request at a time, until the application has opened its database and SQLite has confined the
 connection (engine/src/confinement.c). From then on, `RequestFilter` only reads the header of each request.
@@ -21,14 +21,14 @@ from dbaccessor.network.tls_stream import Stream
 from dbaccessor.sql import statements, values
 from dbaccessor.sql.values import WORD
 
-# Pairs of type and schema. A confirmed read asks the voters for their leader, and the leader for the members.
+# (type, schema) pairs. A confirmed read asks the voters for their leader, and the leader for the members.
 _QUESTIONS: Final = frozenset({(RequestType.LEADER, 0), (RequestType.CLUSTER, 0)})
 _STATEMENTS: Final = frozenset((kind, n) for kind in (RequestType.EXEC_SQL, RequestType.QUERY_SQL) for n in (0, 1))
 _BEFORE_OPEN: Final = _QUESTIONS | {(RequestType.OPEN, 0)}
 # A node closes the database when it loses its leadership. A second Open would then get a connection without limits.
 _AFTER_OPEN: Final = _QUESTIONS | _STATEMENTS
 _MAX_OPEN_BYTES: Final = 256
-_FAILURE: Final = 0  # The type of a response.
+_FAILURE: Final = 0  # A response type.
 _SQLITE_AUTH: Final = 23
 _IS_LISTED: Final = "SELECT count(*) FROM namespace_list WHERE namespace = ?"
 _NO_ENGINE: Final = (
@@ -37,7 +37,7 @@ _NO_ENGINE: Final = (
 
 
 class Forbidden(ConnectionError):
-    """An application has sent what its credential does not permit. Its connection must end."""
+    """An application sent a request that its credential does not permit. Its connection must be closed."""
 
 
 async def open_database(application: Stream, node: Stream, grant: Grant, dqlite_id: int) -> bool:
@@ -57,7 +57,7 @@ async def open_database(application: Stream, node: Stream, grant: Grant, dqlite_
             if kind == RequestType.OPEN:
                 return await _open(application, node, grant, body, dqlite_id)
             await application.write(await _exchange(node, header + body))
-        await asyncio.sleep(0)  # A caller that sends many questions at once must not delay raft.
+        await asyncio.sleep(0)  # A caller that pipelines many requests must not delay raft.
 
 
 async def _open(application: Stream, node: Stream, grant: Grant, body: bytes, dqlite_id: int) -> bool:
@@ -68,22 +68,22 @@ async def _open(application: Stream, node: Stream, grant: Grant, body: bytes, dq
     if (failure := await _check_listed(grant.database, dqlite_id)) is not None:
         await application.write(_encode_failure(failure))
         return False
-    opened = await _exchange(node, wire.encode(wire.Request(RequestType.OPEN, (grant.database, 0, ""))))
-    response = _decode(opened)
+    raw_response = await _exchange(node, wire.encode(wire.Request(RequestType.OPEN, (grant.database, 0, ""))))
+    response = _decode(raw_response)
     failure = response if isinstance(response, wire.Failure) else await _confine(node, grant)
-    await application.write(opened if failure is None else _encode_failure(failure))
+    await application.write(raw_response if failure is None else _encode_failure(failure))
     return failure is None
 
 
 class RequestFilter:
-    """Checks the requests that follow the Open. It holds back only an incomplete header."""
+    """Checks the requests that follow the Open. It buffers only an incomplete header."""
 
     def __init__(self) -> None:
         self._header = b""
-        self._body_bytes = 0  # What is still to come of the present request.
+        self._body_bytes = 0  # The number of bytes remaining in the current request.
 
     def feed(self, data: memoryview) -> memoryview:
-        """Take the application's next bytes, and return those for the node. Raises Forbidden."""
+        """Process the application's next bytes, and return those to forward to the node. Raises Forbidden."""
         if self._header:
             data = memoryview(self._header + data)
         start = self._body_bytes
@@ -108,12 +108,12 @@ def _check_header(header: bytes | memoryview, allowed: frozenset[tuple[int, int]
 async def _check_listed(database: str, dqlite_id: int) -> wire.Failure | None:
     """Return a failure unless the cluster lists the database. Dqlite would create it, and no backup would have it.
 
-    A grant outlives its database from a restore until the next hook. A client repeats its attempt after NOT_FOUND.
+    After a restore, a grant can outlive its database until the next hook. A client retries after NOT_FOUND.
     """
-    with await local_node.open_socket(dqlite_id) as inner:
-        node = Stream(inner)
-        opening = wire.Request(RequestType.OPEN, (CONTROLLER, 0, ""))
-        response = _decode(await _exchange(node, wire.HELLO + wire.encode(opening)))
+    with await local_node.open_socket(dqlite_id) as node_socket:
+        node = Stream(node_socket)
+        open_request = wire.Request(RequestType.OPEN, (CONTROLLER, 0, ""))
+        response = _decode(await _exchange(node, wire.HELLO + wire.encode(open_request)))
         if not isinstance(response, wire.Failure):
             query = wire.Request(RequestType.QUERY_SQL, (0, _IS_LISTED), (database,))
             response = _decode(await _exchange(node, wire.encode(query)))
@@ -131,7 +131,7 @@ async def _check_listed(database: str, dqlite_id: int) -> wire.Failure | None:
 
 
 async def _confine(node: Stream, grant: Grant) -> wire.Failure | None:
-    """Confine the open connection. This fails with a libdqlite other than the engine, which lacks the function."""
+    """Confine the open connection. This fails on any libdqlite but the engine, as only it has the SQL function."""
     max_pages = (grant.max_mib << 20) // size_limits.PAGE_BYTES
     request = wire.Request(RequestType.QUERY_SQL, (0, f"SELECT {statements.CONFINE_FUNCTION}(?)"), (max_pages,))
     match _decode(await _exchange(node, wire.encode(request))):

@@ -1,11 +1,11 @@
-"""Lets the open transactions finish before a planned transfer of leadership, and makes new ones wait.
+"""Lets open transactions finish before a planned leadership transfer, and makes new ones wait.
 
-A new transaction waits because the answer to its BEGIN is held back. That includes a BEGIN that was already in the
-node's queue. After the transfer, its first statement fails, and clients of every version begin again on the next
-leader. Queries and writes of one round trip, such as lease renewals, are never held: a client repeats them unnoticed.
+A new transaction waits because the response to its BEGIN is held back, even if the BEGIN was already in the node's
+queue. After the transfer, its first statement fails, and clients of every version start again on the new leader.
+Queries and single-round-trip writes, such as lease renewals, are never held, because clients retry them transparently.
 
-An open transaction may itself wait for a new one, on a second database. The leader cannot see that. So a transaction
-that stays open for `PATIENCE_SECONDS` is *overdue*, and new ones may begin until it has ended.
+An open transaction may itself be waiting for a new one on a second database, which the leader cannot detect. A
+transaction that stays open for `PATIENCE_SECONDS` is therefore *overdue*, and new ones may begin until it ends.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from dbaccessor.support import transports
 
 log = logging.getLogger(__name__)
 
-# Half of the time that Docker gives a container to stop, and of a client's default wait for the write lock.
+# Half of Docker's stop timeout, and half of a client's default wait for the write lock.
 DRAIN_SECONDS: Final = 5.0
 PATIENCE_SECONDS: Final = 1.0
-# Another member that has asked for a drain has this long for its transfer.
+# The time allowed for the transfer when another member has requested the drain.
 _TRANSFER_SECONDS: Final = 3.0
 _POLL_SECONDS: Final = 0.01
 _DRAINED: Final = b"."
@@ -43,7 +43,7 @@ class Client(Protocol):
 
     @property
     def is_held(self) -> bool:
-        """Return whether its transaction has begun on the node, and waits for `resume`."""
+        """Return whether its transaction has begun on the node, and is waiting for `resume`."""
 
     def resume(self) -> None: ...
 
@@ -55,7 +55,7 @@ class Drain:
         self, thread: ProxyThread, connections: Callable[[], Iterable[Client]], name: Callable[[], str]
     ) -> None:
         self.reason: str | None = None
-        """What the drain waits for, None if it does not wait. Any thread may read this."""
+        """What the drain is waiting for, or None if it is not waiting. Any thread may read this."""
         self.began_at = 0.0
         """When the latest drain began, by the wall clock."""
         self._thread = thread
@@ -63,14 +63,14 @@ class Drain:
         self._name = name
         self._drained_name = ""
         self._users: set[object] = set()  # A leave and the role manager may transfer leadership at the same time.
-        self._waiting: asyncio.Task[None]
+        self._wait_task: asyncio.Task[None]
 
     def is_active(self) -> bool:
         return bool(self._users)
 
     @contextlib.asynccontextmanager
     async def drained(self) -> AsyncIterator[None]:
-        """Run the block once no transaction is open, or at the deadline. None begins until the block ends.
+        """Run the block once no transaction is open, or at the deadline. New ones wait until the block ends.
 
         Use this on any event loop.
         """
@@ -83,11 +83,11 @@ class Drain:
                 self._thread.loop.call_soon_threadsafe(self._leave, user)
 
     async def finish_own_transactions(self) -> None:
-        """Wait for the transactions that this process has open now. A follower does this, and holds no new ones."""
+        """Wait for this process's open transactions, without holding back new ones. This is for followers."""
         name = self._name()
-        own = local_writers.of_member(name)
+        transactions = local_writers.of_member(name)
         self.began_at = time.time()
-        await wait_until_idle(lambda: own & local_writers.of_member(name), self._show)
+        await wait_until_idle(lambda: transactions & local_writers.of_member(name), self._set_reason)
 
     async def serve(self, stream: Stream) -> None:
         """Stay drained until the member that has called `drained_leader` closes its connection. Raises OSError."""
@@ -101,17 +101,17 @@ class Drain:
             self.began_at = time.time()
             self._drained_name = self._name()
             local_writers.draining_nodes.add(self._drained_name)
-            self._waiting = self._thread.own(wait_until_idle(self._clients, self._show), lambda: None)
+            self._wait_task = self._thread.own(wait_until_idle(self._clients, self._set_reason), lambda: None)
         self._users.add(user)
         try:
-            await asyncio.wait({self._waiting})
+            await asyncio.wait({self._wait_task})
         except asyncio.CancelledError:
             self._leave(user)  # The caller's own `_leave` may have run before this method.
             raise
 
     def _leave(self, user: object) -> None:
         if self._users == {user}:
-            self._waiting.cancel()
+            self._wait_task.cancel()
             local_writers.draining_nodes.discard(self._drained_name)
             for client in self._clients():
                 client.resume()
@@ -120,12 +120,12 @@ class Drain:
     def _clients(self) -> list[Client]:
         return [*self._connections(), *local_writers.of_member(self._drained_name)]
 
-    def _show(self, reason: str | None) -> None:
+    def _set_reason(self, reason: str | None) -> None:
         self.reason = reason
 
 
 async def wait_until_idle(clients: Callable[[], Collection[Client]], show: Callable[[str | None], None]) -> None:
-    """Return when every client is idle or held, or at the deadline. `show` gets the reason for the wait."""
+    """Wait until every client is idle or held, or until the deadline. `show` is called with the reason for waiting."""
     clock = asyncio.get_running_loop().time
     deadline = clock() + DRAIN_SECONDS
     overdue_at = clock() + PATIENCE_SECONDS
@@ -133,11 +133,13 @@ async def wait_until_idle(clients: Callable[[], Collection[Client]], show: Calla
     try:
         while active := {client for client in clients() if client.activity is not Activity.IDLE and not client.is_held}:
             now = clock()
-            what = f"{len(active)} open {'transaction or query' if len(active) == 1 else 'transactions or queries'}"
+            description = (
+                f"{len(active)} open {'transaction or query' if len(active) == 1 else 'transactions or queries'}"
+            )
             if now >= deadline:
-                log.warning("%s did not finish within %g s, and may fail", what, DRAIN_SECONDS)
+                log.warning("%s did not finish within %g s, and may fail", description, DRAIN_SECONDS)
                 return
-            show(f"waiting for {what} to finish, for at most {deadline - now:.1f} s more")
+            show(f"waiting for {description} to finish, for at most {deadline - now:.1f} s more")
             overdue = active if now >= overdue_at and not overdue else overdue & active
             # A transaction that began just before the deadline could not finish.
             if overdue and now < deadline - PATIENCE_SECONDS:
@@ -151,7 +153,7 @@ async def wait_until_idle(clients: Callable[[], Collection[Client]], show: Calla
 def _resume_for(overdue: Collection[Client], clients: Iterable[Client]) -> None:
     """Resume the transactions that the overdue ones may be waiting for.
 
-    A reader lets no other reader in, because overlapping readers would keep the node busy for ever.
+    An overdue reader does not release other readers, because overlapping readers would keep the node busy forever.
     """
     activities = {client.activity for client in overdue}
     for client in clients:
@@ -161,7 +163,7 @@ def _resume_for(overdue: Collection[Client], clients: Iterable[Client]) -> None:
 
 @contextlib.asynccontextmanager
 async def drained_leader(dialer: Dialer, leader: str) -> AsyncIterator[None]:
-    """Run the block while the node `leader` is drained. If it refuses, as 0.4.0 does, run the block all the same."""
+    """Run the block while `leader` is drained. If it refuses, as version 0.4.0 does, run the block anyway."""
     with contextlib.ExitStack() as stack:
         try:
             reader, writer = await dialer.open_stream(leader, "drain")

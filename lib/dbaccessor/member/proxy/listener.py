@@ -1,4 +1,4 @@
-"""Opens the listening socket on this controller's address. If that fails, says what is wrong with the address."""
+"""Opens the listening socket on this controller's address, and explains what is wrong with the address on failure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from dbaccessor.network import lookup
 from dbaccessor.network.lookup import family
 from dbaccessor.support.text import host_port
 
-# A member notices within this time that its own name has another IP address.
+# A member notices within this time that its own host name resolves to a different IP address.
 _OWN_NAME_SECONDS = 1.0
 _USE_LISTEN = "correct the name, or set `listen` to 0.0.0.0; the member retries automatically"
 
@@ -36,7 +36,7 @@ class CannotListen(OSError):
 
 
 class UnusableName(CannotListen):
-    """The name to listen on leads to no address that the other members could reach. DNS may yet change that."""
+    """The host name does not resolve to an address that the other members could reach. DNS may still change."""
 
     def __init__(self, cause: str, remedy: str) -> None:
         OSError.__init__(self, f"this member cannot listen: {cause}")
@@ -46,38 +46,40 @@ class UnusableName(CannotListen):
 
 def local_ips(address: str, *, local_only: bool) -> list[str]:
     """Return the IP addresses to listen on for this HOST:PORT, without waiting for DNS. Raises UnusableName."""
-    place = host_port.parse(address)
-    if not place.is_name:
-        return [place.host]
+    parsed = host_port.parse(address)
+    if not parsed.is_name:
+        return [parsed.host]
     try:
-        found = sorted(each.ip for each in lookup.recent(address, 0, _OWN_NAME_SECONDS, local_only=local_only))
+        ips = sorted(endpoint.ip for endpoint in lookup.recent(address, 0, _OWN_NAME_SECONDS, local_only=local_only))
     except lookup.NeedsTls as error:
         raise UnusableName(str(error), "give the members a secret") from error
     except lookup.Unresolved as error:
         raise UnusableName(str(error), _USE_LISTEN) from error
-    if not (own := [ip for ip in found if _is_own(ip)]):
-        raise UnusableName(f"{place.host} resolves to {', '.join(found)}, which is not on this machine", _USE_LISTEN)
-    return own
+    if not (own_ips := [ip for ip in ips if _is_own(ip)]):
+        raise UnusableName(f"{parsed.host} resolves to {', '.join(ips)}, which is not on this machine", _USE_LISTEN)
+    return own_ips
 
 
 def check_reachable(address: str, ips: Iterable[str], others: Iterable[str]) -> None:
-    """Raise UnusableName if only this member's name is loopback. Debian's /etc/hosts says so of the machine's name."""
-    place = host_port.parse(address)
-    elsewhere = []
-    if not place.is_name or not all(host_port.HostPort(ip).is_loopback for ip in ips):
+    """Raise UnusableName if only this member's name resolves to loopback, as Debian's /etc/hosts does by default."""
+    parsed = host_port.parse(address)
+    is_remote = []
+    if not parsed.is_name or not all(host_port.HostPort(ip).is_loopback for ip in ips):
         return
     for other in others:
         with contextlib.suppress(lookup.Unresolved):
-            elsewhere += [not _is_own(each.ip) for each in lookup.recent(other, 0, _OWN_NAME_SECONDS, local_only=False)]
-    if elsewhere and all(elsewhere):
-        cause = f"{place.host} resolves to a loopback address here, but the other members are on other machines"
+            is_remote += [
+                not _is_own(endpoint.ip) for endpoint in lookup.recent(other, 0, _OWN_NAME_SECONDS, local_only=False)
+            ]
+    if is_remote and all(is_remote):
+        cause = f"{parsed.host} resolves to a loopback address here, but the other members are on other machines"
         raise UnusableName(cause, "correct /etc/hosts, or set `listen` to 0.0.0.0")
 
 
 def loopback_problem(
     conf: ControllerConf, listening: tuple[str, int] | None, others: Iterable[str]
 ) -> UnusableName | None:
-    """Return what `check_reachable` raises for a member that listens already, None if nothing."""
+    """Return the error that `check_reachable` raises for a member that is already listening, or None."""
     if listening is None or not host_port.HostPort(listening[0]).is_loopback:
         return None
     if conf.listen is None and conf.tls != "off" and (address := conf.listen_address):
@@ -89,10 +91,10 @@ def loopback_problem(
 
 
 async def try_out(address: str, *, local_only: bool) -> None:
-    """Raise CannotListen if this HOST:PORT is taken, or is an IP address of another machine.
+    """Raise CannotListen if this HOST:PORT is in use, or is another machine's IP address.
 
-    A name that does not lead to this machine yet is no error. The member waits for it, and its status says so.
-    Raises Refused if the name needs TLS.
+    A name that does not resolve to this machine yet is not an error: the member waits for it, and reports that in its
+    status. Raises Refused if the name requires TLS.
     """
     port = host_port.split(address, 0)[1]
     try:
@@ -126,7 +128,7 @@ def open_listener(ip: str, port: int) -> socket.socket:
 
 
 def check_address(ip: str, port: int) -> None:
-    """Raise CannotListen if this machine does not have the address any more. Sends no packet."""
+    """Raise CannotListen if this machine no longer has the address. Sends no packets."""
     with socket.socket(family(ip), socket.SOCK_DGRAM) as probe:
         try:
             probe.bind((ip, 0))
@@ -138,6 +140,6 @@ def check_address(ip: str, port: int) -> None:
 def _is_own(ip: str) -> bool:
     try:
         check_address(ip, 0)
-    except OSError:  # Also if the machine has no IPv6.
+    except OSError:  # This includes a machine without IPv6.
         return False
     return True

@@ -1,4 +1,4 @@
-"""Keeps what other controllers tell in their Hellos and Answers: newer epochs, changed members, and their processes."""
+"""Records what other controllers report in their Hellos and Answers: newer epochs, member changes and processes."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from dbaccessor.network.dial import Dialer
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.state.identity import Epoch, node_name
 
-# A member calls twice a second. A process that has not called for this many `ask_seconds` is forgotten.
-_CALL_ASKS = 6
+# A member connects twice a second. A process is forgotten after this many times `ask_seconds` without a call.
+_CALL_EXPIRY_FACTOR = 6
 
 
 class Call(NamedTuple):
-    """The calls of one process of another member. `address` is the one that it names. Times are monotonic."""
+    """The calls from one process of another member. `address` is the one that it advertises. Times are monotonic."""
 
     controller_id: str
     address: str
@@ -29,7 +29,7 @@ class Call(NamedTuple):
 
 
 class PeerNews:
-    """Gets every Hello from the proxy, and every Answer from the dialer. Read it on the worker's loop.
+    """Receives every Hello from the proxy, and every Answer from the dialer. Read it on the worker's loop.
 
     The proxy's loop calls `on_member` with the Hello of each known controller that connects and is in this node's
     epoch. `wake` is called when the worker has to decide again.
@@ -45,9 +45,10 @@ class PeerNews:
     ) -> None:
         # The newest epoch of this cluster that any controller has reported, if it is newer than this node's own.
         self.newer_epoch: Epoch | None = None
-        # The ids of controllers in this node's epoch that have connected, although controller.conf never named them.
+        # The ids of controllers in this node's epoch that have connected, although controller.conf has never listed
+        # them.
         self.strangers: frozenset[str] = frozenset()
-        # What each controller has last told about the changes by commands (`dbaccessor.standalone.process`).
+        # The member changes made by commands, as last reported by each controller (`dbaccessor.standalone.process`).
         self.changes: dict[str, Changes] = {}
         self._calls: dict[str, Call] = {}
         self._advertisement = advertisement
@@ -57,24 +58,24 @@ class PeerNews:
         self._loop = asyncio.get_running_loop()
 
     def recent_calls(self) -> dict[str, Call]:
-        """Return the processes of listed members that have called lately, by their tokens."""
-        since = time.monotonic() - _CALL_ASKS * self._dialer.timing.ask_seconds
+        """Return the recent calls from listed members, by process token."""
+        since = time.monotonic() - _CALL_EXPIRY_FACTOR * self._dialer.timing.ask_seconds
         self._calls = {process: call for process, call in self._calls.copy().items() if call.last_at > since}
         return self._calls.copy()
 
     def forget_epoch(self) -> None:
-        """Call this when the node has a new identity, to which `newer_epoch` may not apply."""
+        """Clear `newer_epoch`. Call this when the node gets a new identity, to which it may not apply."""
         self.newer_epoch = None
 
     def record_answer(self, answer: Answer) -> None:
-        """Take note of the epoch in another controller's answer. Any thread may call this."""
+        """Record the epoch in another controller's response. Any thread may call this."""
         if not self._advertisement.is_foreign(answer):
             if answer.cluster_uuid == self._advertisement.cluster.name:
                 self._record_changes(answer.controller_id, answer.changes)
             self._on_epoch(answer.cluster_uuid, answer.superseded or answer.epoch)
 
     def record_hello(self, hello: Hello) -> None:
-        """Take note of a caller's Hello, on the proxy's loop. Wakes the worker only if it names a newer epoch."""
+        """Record a caller's Hello, on the proxy's loop. Wakes the worker only if the Hello has a newer epoch."""
         identity = self._advertisement.identity
         caller = node_name(hello.controller_id, hello.dqlite_id)
         is_ours = self._advertisement.cluster.includes(hello.cluster_uuid, hello.epoch, caller, hello.dropped)
@@ -85,9 +86,9 @@ class PeerNews:
         self._record_changes(hello.controller_id, hello.changes)
         if hello.controller_id in self._dialer.others():
             self._dialer.saw(hello.controller_id)
-            # A removed member keeps calling, but need not listen. The last member would wait forever for its answer.
-            own = hello.changes.members.get(hello.controller_id) if hello.changes is not None else None
-            is_removed = own is not None and own.removed
+            # A removed member keeps calling, but may not be listening. The last member would wait for it forever.
+            caller_change = hello.changes.members.get(hello.controller_id) if hello.changes is not None else None
+            is_removed = caller_change is not None and caller_change.removed
             if hello.epoch == identity.epoch and hello.process not in self._dialer.barred and not is_removed:
                 self._on_member(hello)
         elif hello.epoch == identity.epoch and hello.controller_id not in ("", identity.controller_id):
@@ -97,8 +98,8 @@ class PeerNews:
     def _record_call(self, hello: Hello) -> None:
         if hello.controller_id in self._dialer.others() and hello.process not in self._dialer.barred:
             now = time.monotonic()
-            before = self._calls.get(hello.process)
-            first_at = before.first_at if before is not None else now
+            previous_call = self._calls.get(hello.process)
+            first_at = previous_call.first_at if previous_call is not None else now
             self._calls[hello.process] = Call(hello.controller_id, hello.address, hello.dqlite_id != 0, first_at, now)
 
     def _record_changes(self, controller_id: str, changes: Changes | None) -> None:
@@ -106,7 +107,7 @@ class PeerNews:
             self.changes[controller_id] = changes
 
     def _on_epoch(self, cluster_uuid: str, epoch: Epoch | None) -> None:
-        """Take note of an epoch of this cluster if it is newer than the node's own. Any thread may call this."""
+        """Record an epoch of this cluster if it is newer than the node's own. Any thread may call this."""
         identity = self._advertisement.identity
         if (
             identity is not None
@@ -117,9 +118,9 @@ class PeerNews:
 
     def _record_epoch(self, cluster_uuid: str, epoch: Epoch | None) -> None:
         """Record a newer epoch, and wake the worker. Its next step decides whether this node has to stop."""
-        own = self._advertisement.identity  # The identity may have changed since `_on_epoch` compared the epochs.
-        if own is None or own.cluster_uuid != cluster_uuid:
+        identity = self._advertisement.identity  # The identity may have changed since `_on_epoch` compared the epochs.
+        if identity is None or identity.cluster_uuid != cluster_uuid:
             return
-        if handshake.newer_epoch(self.newer_epoch or own.epoch, epoch):
+        if handshake.newer_epoch(self.newer_epoch or identity.epoch, epoch):
             self.newer_epoch = epoch
             self._wake()

@@ -1,8 +1,8 @@
-"""Listens on the address from controller.conf, and copies the bytes of other controllers to the local Dqlite node.
+"""Listens on the address from controller.conf, and relays traffic from other controllers to the local Dqlite node.
 
-The node itself listens on an abstract Unix socket, which other machines cannot reach. So other controllers connect to
-this proxy, which first checks their certificate and their preamble (`dbaccessor.network.handshake`). If the IP address
-changes, the proxy replaces only its listener, and the node keeps running.
+The node itself listens on an abstract Unix socket, which other machines cannot reach. Other controllers therefore
+connect to this proxy, which first checks their certificate and their preamble (`dbaccessor.network.handshake`). If the
+IP address changes, the proxy replaces only its listener, and the node keeps running.
 """
 
 from __future__ import annotations
@@ -43,21 +43,21 @@ from dbaccessor.network.tls_stream import Stream, accept
 
 log = logging.getLogger(__name__)
 
-# Limit for the TLS handshake and the preamble together.
+# The timeout for the TLS handshake and the preamble together.
 _PREAMBLE_SECONDS = 2.0
-# A connection with the purpose "identity" stays open for further questions. Close it if none comes for this long.
+# An "identity" connection stays open for further requests. Close it if none arrives for this long.
 _QUESTION_SECONDS = 15.0
 _PROBE_SECONDS = 0.2
-# Members hold a few connections to each other. A connection beyond this limit is closed at once, not queued.
+# Members hold a few connections to each other. A connection beyond this limit is closed immediately, not queued.
 _MAX_CONNECTIONS = 512
 # At most this many connections may be for clients (`CLIENT_PURPOSES`). The rest are for controllers.
 _MAX_CLIENTS = 384
 # At most this many connections may still be in the TLS handshake or the preamble. If one more arrives, close the
-# oldest: a controller finishes these steps at once, so the oldest caller is probably not a controller.
+# oldest: a controller finishes these steps quickly, so the oldest caller is probably not a controller.
 _MAX_STRANGERS = 64
-# If the node reads nothing for this long, close the raft connection instead of delivering the messages that wait. Most
-# of them are duplicates, because the leader repeats unacknowledged entries at every heartbeat. The node would need
-# seconds to read them. Meanwhile a new voter could not vote, because the entry that makes it a voter comes last.
+# If the node reads nothing for this long, close the raft connection instead of delivering the queued messages. Most of
+# them are duplicates, because the leader resends unacknowledged entries at every heartbeat, and the node would need
+# seconds to read them. Meanwhile a new voter could not vote, because the entry that promotes it comes last.
 _STALE_SECONDS = 0.5
 _LOG_SECONDS = 60.0
 
@@ -65,17 +65,17 @@ _LOG_SECONDS = 60.0
 class Proxy:
     """Listens on the IP addresses of one host, and serves the connections that pass the preamble.
 
-    - `on_request` carries out a membership request.
-    - `on_hello` gets each Hello that agrees with the caller's certificate.
+    - `on_request` handles a membership request.
+    - `on_hello` is called with each Hello that matches the caller's certificate.
     - `terms` returns the local node's raft terms, or None while the node is stopped. `data_dir` is its data directory.
-    - `on_refused` gets one word for each connection that is refused or cut off, on the proxy's thread.
+    - `on_refused` is called on the proxy's thread with a label for each connection that is refused or cut off.
     - `fast_election` starts an election as soon as the leader is gone. Without it, raft waits for its election timeout.
-    - `raft_guards` get each raft message before the node does.
+    - `raft_guards` see each raft message before the node does.
 
-    `Advertisement` replaces these attributes, each as a whole:
-    - `facts`: what this node answers about itself
-    - `departed`: the ids of controllers that left for good
-    - `keyring`: the certificates; None switches TLS off
+    `Advertisement` replaces these attributes, and never mutates them:
+    - `facts`: the state that this node reports about itself
+    - `departed`: the ids of the permanently removed controllers
+    - `keyring`: the certificates, or None to disable TLS
     """
 
     def __init__(
@@ -101,9 +101,9 @@ class Proxy:
         self._on_request = on_request
         self._on_hello = on_hello
         self.thread = ProxyThread()
-        self._accepting: dict[tuple[str, int], asyncio.Task[None]] = {}
+        self._accept_tasks: dict[tuple[str, int], asyncio.Task[None]] = {}
         # The tasks of connections that have not passed the preamble, oldest first.
-        self._strangers: dict[asyncio.Task[None], None] = {}
+        self._unidentified: dict[asyncio.Task[None], None] = {}
         self.admitted = Admitted(lambda: self._current_facts(), lambda: self.departed, self._count_and_log)
         self.drain = Drain(self.thread, self.admitted.pumps, lambda: self.facts.name)
         self.applications = Applications(
@@ -112,19 +112,19 @@ class Proxy:
         self.thread.background += [self.admitted.watch, self.admitted.watch_writers, self.applications.watch]
         # Asks the local node for its leader. `_current_facts` replaces this object when a node with another id runs.
         self._local = LocalNode(0)
-        self._told: dict[tuple[str, str], float] = {}
+        self._logged_at: dict[tuple[str, str], float] = {}
 
     def start(self) -> None:
         self.thread.start()
 
     async def listen(self, ip: str, port: int, *more_ips: str) -> None:
-        """Listen on these addresses instead of the previous ones. If all fail, raise CannotListen and keep those.
+        """Listen on these addresses instead of the current ones. If all fail, raise CannotListen and change nothing.
 
         If the proxy already listens on this address, only check that the machine still has the address. If the machine
         has lost it, raise CannotListen, but keep the listener: the address may return.
         """
-        if self.listening != (ip, port) or more_ips or len(self._accepting) > 1:
-            await self.thread.call(self._listen([(each, port) for each in (ip, *more_ips)]))
+        if self.listening != (ip, port) or more_ips or len(self._accept_tasks) > 1:
+            await self.thread.call(self._listen([(host, port) for host in (ip, *more_ips)]))
         else:
             listener.check_address(ip, port)
 
@@ -133,7 +133,7 @@ class Proxy:
         await self.thread.call(self._stop_listening())
 
     async def drop_connections(self) -> None:
-        """Close every connection that passes this proxy, incoming and outgoing."""
+        """Close every incoming and outgoing connection through this proxy."""
         await self.thread.call(self.thread.drop_connections())
 
     async def stop(self) -> None:
@@ -145,40 +145,40 @@ class Proxy:
 
     # Everything below runs on the proxy's own thread.
 
-    async def _listen(self, wanted: list[tuple[str, int]]) -> None:
+    async def _listen(self, endpoints: list[tuple[str, int]]) -> None:
         problems = []
-        for place in (each for each in wanted if each not in self._accepting):
+        for endpoint in (candidate for candidate in endpoints if candidate not in self._accept_tasks):
             try:
-                self._begin_accepting(place)
+                self._begin_accepting(endpoint)
             except listener.CannotListen as error:
                 problems.append(error)
-        if len(problems) == len(wanted):
+        if len(problems) == len(endpoints):
             raise problems[0]
-        await self._stop_accepting(self._accepting.keys() - set(wanted))
-        self.listening = next(each for each in wanted if each in self._accepting)
+        await self._stop_accepting(self._accept_tasks.keys() - set(endpoints))
+        self.listening = next(candidate for candidate in endpoints if candidate in self._accept_tasks)
 
-    def _begin_accepting(self, place: tuple[str, int]) -> None:
-        opened = listener.open_listener(*place)
-        self._accepting[place] = self.thread.loop.create_task(self._accept(opened))
-        self._accepting[place].add_done_callback(lambda _: opened.close())
+    def _begin_accepting(self, endpoint: tuple[str, int]) -> None:
+        server_socket = listener.open_listener(*endpoint)
+        self._accept_tasks[endpoint] = self.thread.loop.create_task(self._accept(server_socket))
+        self._accept_tasks[endpoint].add_done_callback(lambda _: server_socket.close())
 
     async def _stop_listening(self) -> None:
         self.listening = None
-        await self._stop_accepting(set(self._accepting))
+        await self._stop_accepting(set(self._accept_tasks))
 
-    async def _stop_accepting(self, places: set[tuple[str, int]]) -> None:
-        tasks = [self._accepting.pop(place) for place in places]
+    async def _stop_accepting(self, endpoints: set[tuple[str, int]]) -> None:
+        tasks = [self._accept_tasks.pop(endpoint) for endpoint in endpoints]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _accept(self, opened: socket.socket) -> None:
+    async def _accept(self, server_socket: socket.socket) -> None:
         while True:
-            # While connections are queued, `accept` does not yield to the event loop. So yield here. Otherwise, during
-            # a flood of new connections, the proxy would not serve the existing ones.
+            # While connections are queued, `accept` does not yield to the event loop. Yield here, or the proxy would
+            # not serve existing connections during a flood of new ones.
             await asyncio.sleep(0)
             try:
-                connection, (ip, *_) = await accept(opened)
+                connection, (ip, *_) = await accept(server_socket)
             except OSError as error:
                 # The caller has closed the connection, or this process has no free file descriptor. Try again.
                 self._count_and_log("unknown caller", "not-accepted", f"cannot accept a connection: {error}")
@@ -190,15 +190,15 @@ class Proxy:
                     ip, "full", f"refused a connection: the limit of {_MAX_CONNECTIONS} connections has been reached"
                 )
                 continue
-            if len(self._strangers) >= _MAX_STRANGERS:
-                longest = next(iter(self._strangers))
+            if len(self._unidentified) >= _MAX_STRANGERS:
+                oldest = next(iter(self._unidentified))
                 # Cancellation takes effect later. Remove the task now, or the next connection would evict it again.
-                del self._strangers[longest]
-                longest.cancel()
+                del self._unidentified[oldest]
+                oldest.cancel()
             stream = Stream(connection)
             task = self.thread.own(self._serve_guarded(stream, ip), stream.close)
-            self._strangers[task] = None
-            task.add_done_callback(lambda done: self._strangers.pop(done, None))
+            self._unidentified[task] = None
+            task.add_done_callback(lambda finished_task: self._unidentified.pop(finished_task, None))
 
     async def _serve_guarded(self, stream: Stream, ip: str) -> None:
         """Serve one incoming connection until it ends. Logs errors and never raises."""
@@ -218,18 +218,18 @@ class Proxy:
     async def _serve(self, stream: Stream, ip: str) -> None:
         prepare(stream.socket)
         async with asyncio.timeout(_PREAMBLE_SECONDS):
-            peer = await self._greet(stream, ip)
-            hello = await self._next_hello(stream, ip)
+            peer = await self._authenticate(stream, ip)
+            hello = await self._read_hello(stream, ip)
         if peer is not None and peer.grant is not None:
             await self._serve_application(stream, ip, peer.grant, hello)
             return
-        self._strangers.pop(_this_task(), None)
+        self._unidentified.pop(_current_task(), None)
         while True:
-            guest = Accepted(ip, hello, peer)
-            accepted, dqlite_id = await self._answer(stream, guest)
-            if not accepted:
+            connection = Accepted(ip, hello, peer)
+            is_accepted, dqlite_id = await self._respond(stream, connection)
+            if not is_accepted:
                 # A graceful close may take a second. Let `_accept` evict this connection meanwhile, if it needs room.
-                self._strangers[_this_task()] = None
+                self._unidentified[_current_task()] = None
                 await stream.close_gracefully()
                 return
             if hello.purpose != "identity":
@@ -238,7 +238,7 @@ class Proxy:
                 return  # Close this non-member's connection to leave room for raft. The caller can reconnect.
             try:
                 async with asyncio.timeout(_QUESTION_SECONDS):
-                    hello = await self._next_hello(stream, ip)
+                    hello = await self._read_hello(stream, ip)
             except TimeoutError:
                 return
         if hello.purpose == "membership":
@@ -263,65 +263,67 @@ class Proxy:
         if hello.purpose == "program":
             await busy_programs.serve(stream)
             return
-        await self._relay(stream, guest, dqlite_id)
+        await self._relay(stream, connection, dqlite_id)
 
-    async def _relay(self, stream: Stream, guest: Accepted, dqlite_id: int) -> None:
-        """Copy the bytes between the local node and a client or another node."""
-        hello = guest.hello
-        inner = await local_node.open_socket(dqlite_id)
+    async def _relay(self, stream: Stream, connection: Accepted, dqlite_id: int) -> None:
+        """Relay traffic between the local node and a client or another node."""
+        hello = connection.hello
+        node_socket = await local_node.open_socket(dqlite_id)
         terms = None
-        hearing = None
-        arriving = None
+        raft_listener = None
+        incoming_filter = None
         stale_seconds = math.inf
         if hello.purpose == "raft":
             # Get the terms only after `inner` is open. Otherwise they could be from an earlier run of the node.
             if (terms := self._terms_of(dqlite_id)) is None:
-                inner.close()
+                node_socket.close()
                 return
-            hearing = Listener(terms, hello.dqlite_id)
-            arriving = self._filter_for(terms, hearing)
+            raft_listener = Listener(terms, hello.dqlite_id)
+            incoming_filter = self._make_raft_filter(terms, raft_listener)
             stale_seconds = _STALE_SECONDS
-        owed = PendingResponses(self.thread.loop.time) if hello.purpose == "client" else None
-        guest.pump = Pump(stream, inner, node=True, stale_seconds=stale_seconds, owed=owed, arriving=arriving)
-        guest.pump.is_draining = self.drain.is_active
-        if hearing is not None:
-            hearing.is_taken = guest.pump.is_taken
-            hearing.is_backed_up = guest.pump.is_backed_up
+        pending = PendingResponses(self.thread.loop.time) if hello.purpose == "client" else None
+        connection.pump = Pump(
+            stream, node_socket, node=True, stale_seconds=stale_seconds, owed=pending, arriving=incoming_filter
+        )
+        connection.pump.is_draining = self.drain.is_active
+        if raft_listener is not None:
+            raft_listener.is_taken = connection.pump.is_taken
+            raft_listener.is_backed_up = connection.pump.is_backed_up
         try:
-            await guest.pump.run()
+            await connection.pump.run()
         finally:
             interrupts.abandon(hello.token, self.thread.loop)
-        if terms is not None and hearing is not None and hearing.end() and self._fast_election is not None:
+        if terms is not None and raft_listener is not None and raft_listener.end() and self._fast_election is not None:
             await self._fast_election.arrange(terms)
 
     async def _serve_application(self, stream: Stream, ip: str, grant: Grant, hello: Hello) -> None:
-        task = _this_task()
+        task = _current_task()
         if refusal := self.applications.admit(task, ip, grant, hello):
             await self.applications.refuse(stream, ip, grant, refusal)
             return
-        self._strangers.pop(task, None)
+        self._unidentified.pop(task, None)
         with contextlib.suppress(TimeoutError):  # The connection was idle.
             await self.applications.serve(task, stream, hello)
 
     def _count_connections(self) -> int:
-        """Applications have limits of their own, so that they never take the place of a member or its clients."""
+        """Count the connections, except for applications: they have separate limits, so they never crowd out others."""
         return len(self.thread.serving) - len(self.applications.connections)
 
     def _encode_read_index(self, terms: Terms, report: TermReport) -> bytes:
         return terms.indexes.report(report.newest).encode()
 
-    def _filter_for(self, terms: Terms, hearing: Listener) -> Filter:
-        """Return the filter of one raft connection. `hearing` reads each message before a guard can change it."""
-        guarded = self._guards.for_arriving(terms.following)
-        return lambda data: guarded(hearing(data))
+    def _make_raft_filter(self, terms: Terms, raft_listener: Listener) -> Filter:
+        """Return the filter for one raft connection. The listener sees each message before a guard can change it."""
+        guard = self._guards.for_arriving(terms.following)
+        return lambda data: guard(raft_listener(data))
 
     def _terms_of(self, dqlite_id: int) -> Terms | None:
-        """Return the raft terms of the local node. None if it is stopping, or no longer has this Dqlite id."""
+        """Return the local node's raft terms, or None if it is stopping or no longer has this Dqlite id."""
         terms = self._terms()
         return terms if terms is not None and terms.dqlite_id == dqlite_id else None
 
-    async def _greet(self, stream: Stream, ip: str) -> tls_contexts.Peer | None:
-        """Do the TLS handshake, and return the caller's identity. Raises OSError.
+    async def _authenticate(self, stream: Stream, ip: str) -> tls_contexts.Peer | None:
+        """Perform the TLS handshake, and return the caller's identity. Raises OSError.
 
         If TLS is off, check the caller's user instead, and return None.
         """
@@ -348,7 +350,7 @@ class Proxy:
         await stream.close_gracefully()
         raise ConnectionRefusedError("it is running as another user")
 
-    async def _next_hello(self, stream: Stream, ip: str) -> Hello:
+    async def _read_hello(self, stream: Stream, ip: str) -> Hello:
         try:
             header = await stream.read_exactly(handshake.HEADER.size)
             return handshake.decode(Hello, await stream.read_exactly(handshake.body_length(header)))
@@ -357,42 +359,42 @@ class Proxy:
             await stream.close_gracefully()
             raise
 
-    async def _answer(self, stream: Stream, guest: Accepted) -> tuple[bool, int]:
-        """Answer the guest's Hello. Return whether it was accepted, and this node's Dqlite id."""
-        own = await self._current_facts()
-        hello = guest.hello
-        peer = guest.peer
-        own = msgspec.structs.replace(own, barred=self.facts.barred)  # A process may have been barred meanwhile.
-        refusal = admission.refusal(hello, own, peer, self.departed)
+    async def _respond(self, stream: Stream, connection: Accepted) -> tuple[bool, int]:
+        """Respond to the caller's Hello. Return whether it was accepted, and this node's Dqlite id."""
+        answer = await self._current_facts()
+        hello = connection.hello
+        peer = connection.peer
+        answer = msgspec.structs.replace(answer, barred=self.facts.barred)  # A process may have been barred meanwhile.
+        refusal = admission.refusal(hello, answer, peer, self.departed)
         if refusal is None and hello.purpose in CLIENT_PURPOSES:
-            full = f"this node has reached its limit of {_MAX_CLIENTS} clients"
-            refusal = admission.crowding(hello, self.admitted.count_clients(), _MAX_CLIENTS, full)
+            limit_reason = f"this node has reached its limit of {_MAX_CLIENTS} clients"
+            refusal = admission.crowding(hello, self.admitted.count_clients(), _MAX_CLIENTS, limit_reason)
         if refusal is None and hello.purpose not in ("identity", "membership"):
-            self.admitted.add(_this_task(), guest)
-        if peer is None or admission.is_credible(hello, own, peer):
+            self.admitted.add(_current_task(), connection)
+        if peer is None or admission.is_credible(hello, answer, peer):
             # A certificate whose authority was replaced may be stolen. Its owner must not move or remove a member.
             is_retired = peer is not None and peer.retired
             self._on_hello(msgspec.structs.replace(hello, address="", changes=None) if is_retired else hello)
-        if hello.entry and own.running:
+        if hello.entry and answer.running:
             entry = await asyncio.to_thread(log_comparison.find, self._data_dir, hello.entry)
-            own = msgspec.structs.replace(own, entry=entry)
+            answer = msgspec.structs.replace(answer, entry=entry)
         reason = "" if refusal is None else refusal.reason
-        await stream.write(handshake.encode(msgspec.structs.replace(own, accepted=refusal is None, reason=reason)))
+        await stream.write(handshake.encode(msgspec.structs.replace(answer, accepted=refusal is None, reason=reason)))
         if refusal is not None and refusal is not admission.NO_EXTRA:
             caller = f"member {hello.controller_id or '?'} ({hello.purpose})"
-            self._count_and_log(guest.ip, refusal.label, f"refused {caller}: {reason}")
-        return refusal is None, own.dqlite_id
+            self._count_and_log(connection.ip, refusal.label, f"refused {caller}: {reason}")
+        return refusal is None, answer.dqlite_id
 
-    def _count_and_log(self, ip: str, label: str, sentence: str) -> None:
-        """Count `label` in the metrics. Log each `sentence` at most once a minute per `ip`, to spare the disk."""
+    def _count_and_log(self, ip: str, label: str, message: str) -> None:
+        """Count `label` in the metrics. Log each `message` at most once a minute per `ip`, to limit disk usage."""
         self._on_refused(label)
         now = time.monotonic()
-        if now - self._told.get((ip, sentence), float("-inf")) < _LOG_SECONDS:
+        if now - self._logged_at.get((ip, message), float("-inf")) < _LOG_SECONDS:
             return
-        if len(self._told) >= _MAX_CONNECTIONS:
-            self._told.clear()
-        self._told[ip, sentence] = now
-        log.info("%s: %s", ip, sentence)
+        if len(self._logged_at) >= _MAX_CONNECTIONS:
+            self._logged_at.clear()
+        self._logged_at[ip, message] = now
+        log.info("%s: %s", ip, message)
 
     async def _current_facts(self) -> Answer:
         """Return `facts`, with the leader and the members that the local node reports at this moment."""
@@ -415,7 +417,7 @@ class Proxy:
         )
 
 
-def _this_task() -> asyncio.Task[Any]:
+def _current_task() -> asyncio.Task[Any]:
     task = asyncio.current_task()
     assert task is not None
     return task

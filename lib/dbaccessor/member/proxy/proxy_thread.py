@@ -1,4 +1,4 @@
-"""The thread of the proxy. It has its own event loop, so that the controller's other work does not delay raft."""
+"""The proxy's thread. It has its own event loop, so that the controller's other work does not delay raft."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ _T = TypeVar("_T")
 
 
 class ProxyThread:
-    """Owns the tasks of the proxy's connections, and the tasks in `background`. Fill `background` before `start`."""
+    """Owns the tasks that serve the proxy's connections, and those in `background`. Fill that list before `start`."""
 
     def __init__(self) -> None:
         self.background: list[Callable[[], Coroutine[Any, Any, None]]] = []
         self.serving: set[asyncio.Task[None]] = set()
         self._thread = threading.Thread(target=lambda: self.loop.run_forever(), name="dqlite-proxy", daemon=True)
-        self._watching: list[asyncio.Task[None]] = []
+        self._background_tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         self.loop = asyncio.new_event_loop()
         self._thread.start()
-        self.loop.call_soon_threadsafe(self._begin)
+        self.loop.call_soon_threadsafe(self._start_background)
 
     @property
     def runs(self) -> bool:
         return self._thread.is_alive()
 
     async def stop(self) -> None:
-        """End the tasks and the thread. Call this on another event loop."""
-        await self.call(_cancel(self._watching))
+        """Cancel the tasks and stop the thread. Call this on another event loop."""
+        await self.call(_cancel(self._background_tasks))
         await self.call(self.drop_connections())
         self.loop.call_soon_threadsafe(self.loop.stop)
         await asyncio.to_thread(self._thread.join, 5)
@@ -60,7 +60,7 @@ class ProxyThread:
     # Everything below runs on the thread itself.
 
     def own(self, work: Coroutine[Any, Any, None], close: Callable[[], None]) -> asyncio.Task[None]:
-        """Run `work`, which serves one connection. When its task ends, call `close`, even if `work` never began."""
+        """Run `work`, which serves one connection. When its task ends, call `close`, even if `work` never started."""
         task = self.loop.create_task(work)
         self.serving.add(task)
         task.add_done_callback(self.serving.discard)
@@ -71,8 +71,8 @@ class ProxyThread:
     async def drop_connections(self) -> None:
         await _cancel(list(self.serving))
 
-    def _begin(self) -> None:
-        self._watching = [self.loop.create_task(each()) for each in self.background]
+    def _start_background(self) -> None:
+        self._background_tasks = [self.loop.create_task(work()) for work in self.background]
 
 
 async def _cancel(tasks: list[asyncio.Task[None]]) -> None:

@@ -1,8 +1,8 @@
-"""Copies bytes between a connection to another controller and a local socket: the inner loop of the proxy.
+"""Relays bytes between a connection to another controller and a local socket. This is the proxy's inner loop.
 
-With asyncio's streams, each piece of data would need a task and two turns of the event loop, and each raft message
-would need that four times. Here, the loop's callback itself copies the data. While one side accepts nothing, the other
-side is not read, so at most 64 KiB are in memory for each direction.
+With asyncio streams, each chunk would need a task and two event loop iterations, four times over for each raft message.
+Here the loop's callback copies the data directly. While one side is not accepting data, the other is not read, so at
+most 64 KiB is buffered in each direction.
 """
 
 from __future__ import annotations
@@ -23,28 +23,28 @@ from dbaccessor.dqlite.protocol.unanswered import Activity, PendingResponses
 from dbaccessor.dqlite.workarounds import draining
 from dbaccessor.network.tls_stream import NOT_NOW, Socket, Stream, forget_failure
 
-_CHUNK = 64 * 1024
-# One read under TLS returns at most one record. A chunk is larger, so no decrypted bytes stay behind after a read.
-_RECORD = 16 * 1024
-# After this many reads, the loop's other callbacks get their turn.
-_BURST = 8
+_CHUNK_BYTES = 64 * 1024
+# A TLS read returns at most one record. A chunk is larger, so a read leaves no decrypted bytes behind.
+_TLS_RECORD_BYTES = 16 * 1024
+# Yield to the loop's other callbacks after this many reads.
+_MAX_READS = 8
 
 Listener = Callable[[memoryview], None]
-# A Filter is given each piece of data that was read, and returns the bytes to forward.
+# A Filter is called with each chunk that was read, and returns the bytes to forward.
 Filter = Callable[[memoryview], memoryview]
 
 
 @dataclass(eq=False)
 class Pump:
-    """Copies bytes both ways between a connection to another controller and a local socket, until one of them ends.
+    """Relays bytes both ways between a remote connection (`outer`) and a local socket (`inner`), until one closes.
 
     - `node`: true if the local socket leads to a Dqlite node, and must be closed by `workarounds.draining`.
     - `stale_seconds`: if the local side accepts nothing for this long, and then accepts data again, the pump ends. The
-      sender then opens a new connection, and repeats only what is still needed.
+      sender then opens a new connection, and resends only what is still needed.
     - `owed` sees all bytes on a client's connection, and knows which requests are unanswered.
-    - `passing` decides which of the local side's bytes the other controller gets. It is not for a client.
-    - `arriving` does the same in the other direction.
-    - `is_draining`: while it returns true, the answer to a client's BEGIN is held back until `resume`.
+    - `passing` filters the bytes from the local side to the other controller. It is not used for a client.
+    - `arriving` filters the bytes in the other direction.
+    - `is_draining`: while it returns true, the response to a client's BEGIN is held back until `resume`.
     """
 
     outer: Stream
@@ -60,17 +60,17 @@ class Pump:
     def __post_init__(self) -> None:
         self.inner.setblocking(False)
         self._loop = asyncio.get_running_loop()
-        self._over: asyncio.Future[bool] = self._loop.create_future()
-        buffer, stream, inner = memoryview(bytearray(_CHUNK)), self.outer.socket, self.inner
-        asked, answers = (None, None) if self.owed is None else (self.owed.asked, self.owed.answered)
+        self._finished: asyncio.Future[bool] = self._loop.create_future()
+        buffer, stream, inner = memoryview(bytearray(_CHUNK_BYTES)), self.outer.socket, self.inner
+        on_request, on_response = (None, None) if self.owed is None else (self.owed.asked, self.owed.answered)
         loop, stale_seconds = self._loop, self.stale_seconds
-        self._held_answer = b""
-        passing = self.passing if self.owed is None else self._pass_answer
+        self._held_response = b""
+        passing = self.passing if self.owed is None else self._filter_response
         self._ways = (
             _Direction(
-                loop, stream, inner, buffer, lambda: self._end(inside=False), asked, stale_seconds, self.arriving
+                loop, stream, inner, buffer, lambda: self._end(inside=False), on_request, stale_seconds, self.arriving
             ),
-            _Direction(loop, inner, stream, buffer, lambda: self._end(inside=True), answers, passing=passing),
+            _Direction(loop, inner, stream, buffer, lambda: self._end(inside=True), on_response, passing=passing),
         )
 
     @property
@@ -79,38 +79,38 @@ class Pump:
 
     @property
     def is_held(self) -> bool:
-        return bool(self._held_answer)
+        return bool(self._held_response)
 
     def resume(self) -> None:
-        """Send the client the answer to its BEGIN, if that is held back.
+        """Send the client the response to its BEGIN, if it was held back.
 
-        A client that has asked for a grant would go on without another request, and so would not notice that the node
-        no longer leads. Its connection ends instead, and it begins again.
+        A client that asked for a grant would continue without another request, and so would not notice that the node is
+        no longer the leader. Its connection is closed instead, and it starts again.
         """
-        if not self._held_answer or self.owed is None:
+        if not self._held_response or self.owed is None:
             return
         if self.owed.asks_for_grant:
             self._end(inside=False)
             return
         self.owed.restart_idle_clock()
-        self._ways[1].send_held(memoryview(self._held_answer))
-        self._held_answer = b""
+        self._ways[1].send_held(memoryview(self._held_response))
+        self._held_response = b""
 
-    def _pass_answer(self, data: memoryview) -> memoryview:
+    def _filter_response(self, data: memoryview) -> memoryview:
         assert self.owed is not None
-        if self._held_answer and self.owed.asks_for_grant:
+        if self._held_response and self.owed.asks_for_grant:
             return data[:0]
-        if self._held_answer:  # The client has gone on without waiting for it.
-            data = memoryview(self._held_answer + data)
-            self._held_answer = b""
+        if self._held_response:  # The client has continued without waiting for it.
+            data = memoryview(self._held_response + data)
+            self._held_response = b""
         elif self.owed.has_just_begun and self.is_draining():
-            self._held_answer = data.tobytes()
+            self._held_response = data.tobytes()
             return data[:0]
         return data
 
     @property
     def stuck_seconds(self) -> float:
-        """Return for how long data has waited because the other controller accepts none. 0 if no data waits."""
+        """Return how long data has been waiting for the other controller to accept it, or 0 if none is waiting."""
         since = self._ways[1].blocked_since
         return 0.0 if since is None else self._loop.time() - since
 
@@ -119,18 +119,18 @@ class Pump:
         return self._ways[0].blocked_since is not None
 
     def is_taken(self) -> bool:
-        """Return whether the local side has read all that has arrived. False if that is unknown."""
-        way = self._ways[0]
-        if way.pending or way.stopped or not _counts_unread() or _has_unread(self.inner):
+        """Return whether the local side has read everything that has arrived, or False if that is unknown."""
+        direction = self._ways[0]
+        if direction.pending or direction.stopped or not _can_count_unread() or _has_unread(self.inner):
             return False
-        closed = select.poll()  # Closing discards what is unread. So look for that afterwards.
-        closed.register(self.inner, select.POLLRDHUP)
-        return not closed.poll(0)
+        poller = select.poll()  # Closing discards unread data, so check for a closed socket last.
+        poller.register(self.inner, select.POLLRDHUP)
+        return not poller.poll(0)
 
     def idle_seconds(self) -> float:
-        """Return how long a client has been silent with no request pending. 0 if the other side is not a client.
+        """Return how long a client has been silent with no request pending, or 0 if the other side is not a client.
 
-        Call this every few seconds: only this call resets the idle time while a client is still reading an answer.
+        Call this every few seconds: only this call resets the idle time while a client is still reading a response.
         """
         if self.owed is None:
             return 0.0
@@ -139,23 +139,24 @@ class Pump:
         return self.owed.idle_seconds
 
     async def run(self) -> None:
-        """Copy until one side has ended. If this is cancelled, end both at once."""
-        said_all = False
+        """Relay until one side closes. If cancelled, close both immediately."""
+        closed_locally = False
         try:
-            for way in self._ways:
-                way.start()
-            said_all = await self._over
+            for direction in self._ways:
+                direction.start()
+            closed_locally = await self._finished
         finally:
-            for way in self._ways:
-                way.stop()
+            for direction in self._ways:
+                direction.stop()
             if self.node:
-                # Do not use `close`: if a client left during an answer, the node would never release the query's locks.
+                # Do not use `close`: if a client left during a response, the node would never release the query's
+                # locks.
                 draining.leave_socket(self.inner)
             else:
                 self.inner.close()
-            if not said_all:
+            if not closed_locally:
                 self.outer.close()
-        if said_all:
+        if closed_locally:
             # The local side has closed the connection, and its last bytes must still reach the other controller.
             await self.outer.close_gracefully()
 
@@ -165,8 +166,8 @@ class Pump:
         self.outer.close()
 
     def _end(self, *, inside: bool) -> None:
-        if not self._over.done():
-            self._over.set_result(inside)
+        if not self._finished.done():
+            self._finished.set_result(inside)
 
 
 def _has_unread(stream: socket.socket) -> bool:
@@ -174,10 +175,10 @@ def _has_unread(stream: socket.socket) -> bool:
 
 
 @functools.cache
-def _counts_unread() -> bool:
-    """Return whether `_has_unread` works. A sandbox's kernel may always report 0."""
-    with contextlib.suppress(OSError), contextlib.ExitStack() as opened:
-        ours, _theirs = map(opened.enter_context, socket.socketpair())
+def _can_count_unread() -> bool:
+    """Return whether `_has_unread` works. A sandboxed kernel may always report 0."""
+    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+        ours, _theirs = map(stack.enter_context, socket.socketpair())
         ours.send(b"?")
         return _has_unread(ours)
     return False
@@ -205,13 +206,14 @@ class _Direction:
     blocked_since: float | None = None
 
     def __post_init__(self) -> None:
-        # `_move` stops after a read shorter than this: the source is probably drained. Any rest triggers another call.
-        self.whole = _RECORD if isinstance(self.source, ssl.SSLSocket) else len(self.buffer)
+        # `_copy` stops after a read shorter than this, as the source is probably drained. More data triggers a new
+        # call.
+        self.whole = _TLS_RECORD_BYTES if isinstance(self.source, ssl.SSLSocket) else len(self.buffer)
 
     def start(self) -> None:
-        self.loop.add_reader(self.source.fileno(), self._move)
+        self.loop.add_reader(self.source.fileno(), self._copy)
         # Read once right away: the TLS layer may hold decrypted bytes, for which `add_reader` does not fire.
-        self.loop.call_soon(self._move)
+        self.loop.call_soon(self._copy)
 
     def stop(self) -> None:
         self.stopped = True
@@ -223,13 +225,13 @@ class _Direction:
     def send_held(self, data: memoryview) -> None:
         try:
             if not self.stopped:
-                self._push(data)
+                self._write(data)
         except OSError:
             self._fail()
 
-    def _move(self) -> None:
+    def _copy(self) -> None:
         try:
-            for _ in range(_BURST):
+            for _ in range(_MAX_READS):
                 if self.stopped or self.pending:
                     return
                 count = self.source.recv_into(self.buffer)
@@ -239,7 +241,7 @@ class _Direction:
                 data = self.buffer[:count]
                 if self.listener is not None:
                     self.listener(data)
-                self._push(data if self.passing is None else self.passing(data))
+                self._write(data if self.passing is None else self.passing(data))
                 if count < self.whole:
                     break
         except NOT_NOW:
@@ -247,7 +249,7 @@ class _Direction:
         except OSError:
             self._fail()
 
-    def _push(self, data: memoryview) -> None:
+    def _write(self, data: memoryview) -> None:
         """Write `data` to the sink. Keep what the sink does not accept, and read nothing more until it is written."""
         try:
             while data:

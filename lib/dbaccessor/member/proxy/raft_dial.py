@@ -1,7 +1,7 @@
 """Opens connections to other nodes for raft, and closes them if the other side is silent.
 
-Dqlite calls `connect`, and cannot speak TLS. So it gets one end of a socket pair, and the proxy's thread copies the
-bytes between the other end and the network.
+Dqlite calls `connect`, but does not support TLS. It is therefore given one end of a socket pair, and the proxy's thread
+relays bytes between the other end and the network.
 """
 
 from __future__ import annotations
@@ -29,20 +29,21 @@ from dbaccessor.state.identity import controller_of
 
 # The pause between connection attempts to a peer that was still reachable a moment ago.
 _PERSIST_PAUSE_SECONDS: Final = 0.05
-# The pause between attempts while the peer answers but its node is still starting, which takes seconds with many
+# The pause between attempts while the peer responds but its node is still starting, which takes seconds with many
 # databases. If we gave up, libdqlite would wait a second before it retries, and leave that node without a leader.
 _STARTING_PAUSE_SECONDS: Final = 0.1
 # Drop a leader's repeats of a large message for this fraction of the longest election timeout. That equals half of the
 # shortest election timeout, so the follower still hears from its leader in time.
-_REPEAT_PAUSE: Final = 1 / 4
+_REPEAT_PAUSE_FRACTION: Final = 1 / 4
 
 
 class RaftDialer:
-    """Opens raft connections with the addresses, identity and certificates of `dialer`. Create before `thread` runs.
+    """Opens raft connections using `dialer`'s addresses, identity and certificates. Create it before `thread` starts.
 
-    `watch` is called for each new connection. Its result gets each message that the node sends on it, on that thread.
-    `stored` returns the last index that the node with a Dqlite id has acknowledged, or 0. `on_unparsed` is told when
-    a connection ends because the node has sent an unknown message. `raft_guards` get each message last.
+    `watch` is called for each new connection, and returns a callback that receives, on that thread, each message that
+    the node sends on it. `stored` returns the last index that the node with a given Dqlite id has acknowledged, or 0.
+    `on_unparsed` is called when a connection is closed because the node sent an unknown message. `raft_guards` see each
+    message last.
     """
 
     def __init__(
@@ -67,34 +68,39 @@ class RaftDialer:
         thread.background.append(self.dead_links.watch)
 
     def stop(self) -> None:
-        """Until `go_on` is called, let `connect` fail after its first failed attempt, without a retry."""
+        """Disable retries in `connect` until `go_on` is called."""
         self._closing.set()
 
     def go_on(self) -> None:
+        """Enable retries again after `stop`."""
         self._closing.clear()
 
     def connect(self, name: str) -> int:
         """Return a connected, blocking file descriptor to the node `name`. Raises DialError.
 
-        Blocks, so call it on a thread without an event loop. A failed attempt is repeated if the peer was reached a
+        This blocks, so call it on a thread without an event loop. A failed attempt is retried if the peer was reached a
         moment ago, or if its node is starting. libdqlite itself would retry only after a second, which is longer than
         the shortest election timeout.
         """
         dialer = self.dialer
-        started = time.monotonic()
+        started_at = time.monotonic()
         while True:
             try:
                 return self._connect_once(name)
             except DialError as error:
                 if isinstance(error, RefusedByPeer):
-                    worthwhile = dialer.caller.awaits(name, error.answer)
+                    should_retry = dialer.caller.awaits(name, error.answer)
                     limit_seconds = dialer.timing.starting_seconds
                     pause_seconds = _STARTING_PAUSE_SECONDS
                 else:
-                    worthwhile = dialer.seen_seconds_ago(controller_of(name)) < dialer.timing.seen_seconds
+                    should_retry = dialer.seen_seconds_ago(controller_of(name)) < dialer.timing.seen_seconds
                     limit_seconds = dialer.timing.persist_seconds
                     pause_seconds = _PERSIST_PAUSE_SECONDS
-                if not worthwhile or time.monotonic() - started > limit_seconds or self._closing.wait(pause_seconds):
+                if (
+                    not should_retry
+                    or time.monotonic() - started_at > limit_seconds
+                    or self._closing.wait(pause_seconds)
+                ):
                     raise
 
     def _connect_once(self, name: str) -> int:
@@ -116,8 +122,8 @@ class RaftDialer:
         peer = None
         on_message = self._watch()
         contexts = dialer.keyring.current() if dialer.keyring is not None else None
-        connected, endpoint = await dialer.connect(address, dialer.timing.reach_seconds)
-        stream = Stream(connected)
+        tcp_socket, endpoint = await dialer.connect(address, dialer.timing.reach_seconds)
+        stream = Stream(tcp_socket)
         try:
             async with asyncio.timeout(dialer.connect_seconds):
                 if contexts is not None:
@@ -140,7 +146,7 @@ class RaftDialer:
         dialer.saw(controller_of(name))
         ours, theirs = local_node.socket_pair()
         repeats = Repeats(
-            _REPEAT_PAUSE * dialer.timing.election_seconds,
+            _REPEAT_PAUSE_FRACTION * dialer.timing.election_seconds,
             dialer.timing.lag_seconds,
             on_message=on_message,
             stored=lambda: self._stored(answer.dqlite_id),

@@ -1,17 +1,17 @@
-"""Closes connections that the proxy has accepted, if the caller has lost its right to them or blocks others.
+"""Closes accepted connections whose caller has lost its access or is blocking others.
 
 | caller | why its connection is closed |
 |---|---|
 | a controller that was removed after it connected | it is no longer allowed to connect |
-| a client that does not read its answer | the read lock of its query blocks every checkpoint of the node |
-| a client that is frozen while it has a write lock | another client waits for the lock |
-| a client that sends nothing for long | it may have an open transaction, which blocks every checkpoint |
+| a client that does not read its response | the read lock of its query blocks every checkpoint of the node |
+| a client that is frozen while it holds a write lock | another client is waiting for the lock |
+| a client that sends nothing for a long time | it may have an open transaction, which blocks every checkpoint |
 
-TCP does not notice that a client is frozen, because the client's kernel still answers. So during a transaction, the
-client's event loop sends something several times a second (`dbaccessor.client.aio.transaction`). After a client was
-frozen, it can connect again. docs/contribute/workarounds.md says what a missing checkpoint costs.
+TCP cannot detect a frozen client, because the client's kernel still responds. During a transaction, the client's event
+loop therefore sends a heartbeat several times a second (`dbaccessor.client.aio.transaction`). A client that was frozen
+can reconnect. docs/contribute/workarounds.md explains the cost of a missed checkpoint.
 
-A silent program keeps its transaction up to its own limit, if its member reports that it runs (`busy_programs`).
+A silent program keeps its transaction, up to its own limit, if its member reports it as running (`busy_programs`).
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ from dbaccessor.network.tls import tls_contexts
 from dbaccessor.support import ticks
 
 POLL_SECONDS = 1.0
-# Close a connection if its client has read nothing of an answer for this long. By default, our own clients give up a
-# whole request after the same time.
+# Close a connection if its client has not read any of a response for this long. This matches our own clients' default
+# timeout for a whole request.
 STUCK_SECONDS = 10.0
 # Our own clients close an unused connection after 5 s (`dbaccessor.client.aio.pool`), and end a transaction after 10 s
-# by default. So a client that is silent for this long with no request pending is frozen, cut off or busy: disconnect
-# it.
+# by default. A client that is silent for this long with no request pending is therefore frozen, cut off or busy, and is
+# disconnected.
 IDLE_CLIENT_SECONDS = 15.0
 # A client loses its write lock if it is silent for FROZEN_SECONDS while another client has waited for _WAIT_SECONDS.
-# These checks run every WRITERS_POLL_SECONDS. So a frozen client delays others by less than a second.
+# These checks run every WRITERS_POLL_SECONDS, so a frozen client delays others by less than a second.
 WRITERS_POLL_SECONDS = 0.25
 FROZEN_SECONDS = 0.6
 _WAIT_SECONDS = 0.2
-# After this much silence, a heartbeat is missing, and the program's member is asked.
+# After this much silence, a heartbeat has been missed, so ask the program's member about it.
 _INQUIRY_SECONDS = 0.3
 
 
@@ -70,10 +70,10 @@ class Accepted:
 class Admitted:
     """The accepted connections with the purpose "raft", "client", "terms" or "copy", keyed by their serving tasks.
 
-    `facts` returns the local node's present Answer. `departed` returns the ids of controllers that left for good. For
-    each connection that is closed, `count_and_log` gets the address, the reason in one word, and a sentence. `stretch`
-    is greater than 1 on a slow network: it multiplies the time for which a client with a write lock may be silent.
-    `dialer` reaches the member of a silent program.
+    `facts` returns the local node's current Answer, and `departed` the ids of the permanently removed controllers. For
+    each connection that is closed, `count_and_log` is called with the address, a one-word label and a message.
+    `stretch` is greater than 1 on a slow network, and multiplies the time for which a client with a write lock may be
+    silent. `dialer` reaches the member of a silent program.
     """
 
     facts: Callable[[], Awaitable[Answer]]
@@ -86,15 +86,15 @@ class Admitted:
 
     def add(self, task: asyncio.Task[None], guest: Accepted) -> None:
         self.guests[task] = guest
-        task.add_done_callback(lambda done: self.guests.pop(done, None))
+        task.add_done_callback(lambda finished_task: self.guests.pop(finished_task, None))
 
     def pumps(self) -> list[Pump]:
         return [guest.pump for guest in self.guests.values() if guest.pump is not None]
 
     def count_clients(self) -> int:
-        """Return the number of clients' connections, without those of applications."""
-        ordinary = (guest for guest in self.guests.values() if guest.peer is None or guest.peer.grant is None)
-        return sum(guest.hello.purpose in CLIENT_PURPOSES for guest in ordinary)
+        """Return the number of client connections, excluding those of applications."""
+        connections = (guest for guest in self.guests.values() if guest.peer is None or guest.peer.grant is None)
+        return sum(guest.hello.purpose in CLIENT_PURPOSES for guest in connections)
 
     async def watch(self) -> None:
         """Close the connections of departed controllers, and of stuck or idle clients. Runs until cancelled."""
@@ -104,16 +104,16 @@ class Admitted:
                 if guest.hello.purpose != "client" or guest.pump is None:
                     continue
                 if guest.pump.stuck_seconds >= STUCK_SECONDS:
-                    self._end(task, guest, "stuck", f"it has not read any of a response for {STUCK_SECONDS:g} s")
+                    self._disconnect(task, guest, "stuck", f"it has not read any of a response for {STUCK_SECONDS:g} s")
                 elif guest.pump.idle_seconds() >= IDLE_CLIENT_SECONDS and not self._is_busy(guest):
                     reason = f"no request was pending, and none arrived for {IDLE_CLIENT_SECONDS:g} s"
-                    self._end(task, guest, "idle", reason)
+                    self._disconnect(task, guest, "idle", reason)
             peers = [guest.peer for guest in self.guests.values() if guest.peer is not None]
             if any(peer.retired or peer.controller_id in self.departed() for peer in peers):
                 await self._close_departed()
 
     async def watch_writers(self) -> None:
-        """Close the connection of a frozen client if another client waits for its write lock. Runs until cancelled."""
+        """Disconnect a frozen client if another client is waiting for its write lock. Runs until cancelled."""
         async with asyncio.TaskGroup() as group:
             while True:
                 await ticks.next_tick(WRITERS_POLL_SECONDS)
@@ -133,9 +133,9 @@ class Admitted:
 
     def _end_frozen_writers(self, limit_seconds: float) -> None:
         clients = [(t, g, g.pump, g.pump.owed) for t, g in self.guests.items() if g.pump and g.pump.owed]
-        own = list(local_writers.writers)
-        others_wait = any(owed.lock_wait_seconds >= _WAIT_SECONDS for *_, owed in clients)
-        if others_wait or any(w.descriptor is None and w.silent_seconds >= _WAIT_SECONDS for w in own):
+        own_writers = list(local_writers.writers)
+        has_waiters = any(owed.lock_wait_seconds >= _WAIT_SECONDS for *_, owed in clients)
+        if has_waiters or any(w.descriptor is None and w.silent_seconds >= _WAIT_SECONDS for w in own_writers):
             for task, guest, pump, owed in clients:
                 is_silent = max(pump.stuck_seconds, owed.idle_seconds) >= limit_seconds and not pump.is_held
                 if owed.holds_lock and is_silent and not self._is_busy(guest):
@@ -146,10 +146,10 @@ class Admitted:
                         reason = (
                             f"others are waiting to write, and its transaction was idle for {owed.busy_limit_seconds} s"
                         )
-                    self._end(task, guest, "frozen", reason)
-        # End this process's writer only if a client waits. Our other writers share its blocked event loop anyway.
-        if others_wait:
-            for writer in own:
+                    self._disconnect(task, guest, "frozen", reason)
+        # Abort a local writer only if a client is waiting. Our other writers share its blocked event loop anyway.
+        if has_waiters:
+            for writer in own_writers:
                 if writer.descriptor is not None and writer.silent_seconds >= limit_seconds:
                     writer.end()
                     reason = (
@@ -158,17 +158,17 @@ class Admitted:
                     self.count_and_log("this process", "frozen", f"aborted a transaction: {reason} to write")
 
     async def _close_departed(self) -> None:
-        own = await self.facts()
-        if not own.members:
-            return  # The members are not known: the local node does not answer, or is a spare.
+        own_answer = await self.facts()
+        if not own_answer.members:
+            return  # The members are unknown: the local node is not responding, or is a spare.
         for task, guest in list(self.guests.items()):
             if guest.peer is None:
                 continue
-            refusal = admission.departure(guest.hello, own, guest.peer, self.departed())
+            refusal = admission.departure(guest.hello, own_answer, guest.peer, self.departed())
             if refusal is not None:
-                self._end(task, guest, refusal.label, refusal.reason)
+                self._disconnect(task, guest, refusal.label, refusal.reason)
 
-    def _end(self, task: asyncio.Task[None], guest: Accepted, label: str, reason: str) -> None:
-        who = guest.peer if guest.peer is not None else f"member {guest.hello.controller_id or '?'}"
-        self.count_and_log(guest.ip, label, f"closed a connection from {who} ({guest.hello.purpose}): {reason}")
+    def _disconnect(self, task: asyncio.Task[None], guest: Accepted, label: str, reason: str) -> None:
+        caller = guest.peer if guest.peer is not None else f"member {guest.hello.controller_id or '?'}"
+        self.count_and_log(guest.ip, label, f"closed a connection from {caller} ({guest.hello.purpose}): {reason}")
         task.cancel()

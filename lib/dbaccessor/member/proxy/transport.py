@@ -1,4 +1,4 @@
-"""Creates the three objects that carry a member's traffic, and connects them with each other and the node's terms."""
+"""Creates the three objects that carry a member's traffic, and connects them to each other and to the node's terms."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from dbaccessor.network.raft_terms import Terms
 
 
 class Transport(NamedTuple):
-    """`dialer` opens the member's own connections, and `raft_dialer` those of its node. `proxy` accepts all."""
+    """`dialer` opens the member's own connections, `raft_dialer` opens its node's, and `proxy` accepts callers."""
 
     dialer: Dialer
     proxy: Proxy
@@ -75,17 +75,18 @@ class _RaftTraffic:
     terms: Callable[[], Terms | None]
 
     def new_recorder(self) -> Callable[[Message], None]:
-        """Return the function that gets each message of a new connection before it is forwarded.
+        """Return the callback that receives each message on a new connection before it is forwarded.
 
-        It keeps the terms of the node's present run, because a late message must not count for the next run.
+        The callback is bound to the terms of the node's current run, because a late message must not count for the next
+        run.
         """
         return functools.partial(_record_sent, self.terms())
 
     def stored_by(self, follower: int) -> int:
         """Return the last index that the follower with this Dqlite id has acknowledged, or 0."""
         terms = self.terms()
-        acknowledged = None if terms is None else terms.progress.stored.get(follower)
-        return 0 if acknowledged is None else acknowledged.last_index
+        acknowledgement = None if terms is None else terms.progress.stored.get(follower)
+        return 0 if acknowledgement is None else acknowledgement.last_index
 
     def record_unparsed(self, error: UnknownMessage) -> None:
         if (terms := self.terms()) is not None:

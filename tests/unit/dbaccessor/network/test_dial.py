@@ -98,14 +98,14 @@ def test_late_answer_and_later_searches_reuse_one_tls_handshake(proxy: Proxy, tm
     proxy.facts = Answer(accepted=True, controller_id="1", epoch=Epoch(1, "a"), name="controller-1-7", leading=True)
     keyring = Keyring(authority.write(tmp_path / "0", "0"), "0")
     connector = OutsideConnector(lambda: {"1": "127.0.0.1"}, proxy.listening[1], keyring=keyring)
-    greet = proxy._greet
+    greet = proxy._authenticate
 
     async def greet_late(*arguments):
         handshakes.append(1)
         await asyncio.to_thread(may_answer.wait, 30)
         return await greet(*arguments)
 
-    monkeypatch.setattr(proxy, "_greet", greet_late)
+    monkeypatch.setattr(proxy, "_authenticate", greet_late)
     monkeypatch.setattr(dial, "_PATIENCE", 60)
     monkeypatch.setattr(connectors, "_LINGER_SECONDS", 30)
     monkeypatch.setattr("dbaccessor.member.proxy.proxy._PREAMBLE_SECONDS", 30)

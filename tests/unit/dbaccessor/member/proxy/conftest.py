@@ -1,4 +1,4 @@
-"""Controllers that listen on loopback, with certificates of one authority."""
+"""Fixtures for controllers that listen on loopback, with certificates from one authority."""
 
 from __future__ import annotations
 
@@ -29,23 +29,23 @@ def authority() -> TestAuthority:
 
 @pytest.fixture
 def start(authority: TestAuthority, tmp_path: Path) -> Iterator[Callable[..., Controller]]:
-    """A function that makes controllers, each listening on loopback, with certificates of the one authority."""
+    """Yield a function that starts a controller on loopback, with a certificate from the shared authority."""
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()
-    made: list[Controller] = []
+    controllers: list[Controller] = []
 
     def make(controller_id: str, *, tls: bool = True) -> Controller:
-        folder = tmp_path / controller_id
-        keyring = Keyring(authority.write(folder, controller_id), controller_id) if tls else None
+        directory = tmp_path / controller_id
+        keyring = Keyring(authority.write(directory, controller_id), controller_id) if tls else None
         controller = Controller(controller_id, keyring)
-        made.append(controller)
+        controllers.append(controller)
         controller.proxy.start()
         asyncio.run_coroutine_threadsafe(controller.proxy.listen("127.0.0.1", free_port()), loop).result(5)
         return controller
 
     yield make
-    for controller in made:
+    for controller in controllers:
         asyncio.run_coroutine_threadsafe(controller.proxy.stop(), loop).result(5)
         controller.node.close()
     loop.call_soon_threadsafe(loop.stop)

@@ -1,4 +1,4 @@
-"""What a bad peer cannot do."""
+"""A misbehaving peer cannot read traffic, hold connections open or block other peers."""
 
 from __future__ import annotations
 

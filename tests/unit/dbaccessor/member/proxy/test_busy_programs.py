@@ -1,4 +1,4 @@
-"""When the leader takes a silent program for a busy one."""
+"""When the leader treats a silent program as busy."""
 
 import asyncio
 from unittest.mock import AsyncMock, Mock

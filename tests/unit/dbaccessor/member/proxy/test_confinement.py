@@ -1,4 +1,4 @@
-"""The filter of an application's requests, however the network cuts them, and a node that cannot confine."""
+"""The filter for an application's requests, however they are fragmented, and a node that cannot confine them."""
 
 import asyncio
 import contextlib
@@ -70,7 +70,7 @@ def answer_to_open(monkeypatch, about_list, about_database=b""):
 
 
 @pytest.mark.parametrize(("code", "told"), [(errors.NOT_LEADER, errors.NOT_LEADER), (1, errors.NOT_FOUND)])
-def test_an_unreadable_list_of_databases_fails_the_open_with_a_code_to_retry(monkeypatch, code, told):
+def test_unreadable_database_list_fails_the_open_with_a_retryable_code(monkeypatch, code, told):
     failure = answer_to_open(monkeypatch, OPENED + fake_node.failure(code, "the cause"))
 
     assert failure.code == told

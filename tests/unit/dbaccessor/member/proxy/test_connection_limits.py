@@ -30,7 +30,7 @@ def test_silent_connections_do_not_keep_a_controller_out(pair):
 def flood(controller: Controller, stack: contextlib.ExitStack, count: int) -> list[int]:
     """Connect `count` times before the proxy can accept.
 
-    Return how many connections it serves at each turn of its loop, until all are accepted or the number stays.
+    Return the number of connections served at each loop iteration, until all are accepted or it stops changing.
     """
     served: list[int] = []
     done = threading.Event()
@@ -60,7 +60,7 @@ def flood(controller: Controller, stack: contextlib.ExitStack, count: int) -> li
     return served
 
 
-def test_flood_is_accepted_one_connection_per_loop_turn(pair, monkeypatch):
+def test_flood_is_accepted_one_connection_per_loop_iteration(pair, monkeypatch):
     monkeypatch.setattr(proxy, "_MAX_STRANGERS", 1000)
     monkeypatch.setattr(proxy, "_PREAMBLE_SECONDS", 30)
     _, one = pair
@@ -71,7 +71,7 @@ def test_flood_is_accepted_one_connection_per_loop_turn(pair, monkeypatch):
     assert len(set(served)) > 50, "other tasks ran while the flood was accepted"
 
 
-def test_each_stranger_over_the_limit_evicts_another(pair, monkeypatch):
+def test_each_unidentified_connection_over_the_limit_evicts_another(pair, monkeypatch):
     monkeypatch.setattr(proxy, "_MAX_STRANGERS", 4)
     monkeypatch.setattr(proxy, "_PREAMBLE_SECONDS", 30)
     _, one = pair
@@ -82,7 +82,7 @@ def test_each_stranger_over_the_limit_evicts_another(pair, monkeypatch):
     assert max(served) < 20, "evicted connections were closed before all were accepted"
 
 
-def test_more_connections_than_the_limit_are_refused_at_once(pair, monkeypatch, caplog):
+def test_connections_over_the_limit_are_refused_immediately(pair, monkeypatch, caplog):
     monkeypatch.setattr(proxy, "_MAX_CONNECTIONS", 1)
     zero, one = pair
     near, far = connect(zero, one)
@@ -169,7 +169,7 @@ def test_idle_conversation_is_closed_without_a_log_line(pair, monkeypatch, caplo
     assert "did not send a complete preamble" not in caplog.text
 
 
-def test_refused_connections_are_evicted_like_strangers(pair, monkeypatch):
+def test_refused_connections_are_evicted_like_unidentified_ones(pair, monkeypatch):
     """The callers neither read nor close, so each refusal lasts until its timeout."""
     monkeypatch.setattr(proxy, "_MAX_CLIENTS", 0)
     monkeypatch.setattr(proxy, "_MAX_STRANGERS", 4)

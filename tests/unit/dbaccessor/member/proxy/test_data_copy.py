@@ -1,4 +1,4 @@
-"""A joining node fetches the files of a member's data, all that libdqlite needs or none."""
+"""A joining node fetches a member's data files: either everything that libdqlite needs, or nothing."""
 
 from __future__ import annotations
 

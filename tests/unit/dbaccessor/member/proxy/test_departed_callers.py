@@ -1,4 +1,4 @@
-"""What a departed controller, or one with a certificate of a retired authority, may still do."""
+"""What a departed controller, or one with a certificate from a retired authority, may still do."""
 
 from __future__ import annotations
 

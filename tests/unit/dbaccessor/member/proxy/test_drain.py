@@ -58,11 +58,11 @@ def test_overdue_transaction_may_write_a_second_database(outer):
     assert seconds_to_drain(Client(0, outer, needs=inner), inner) == drain.PATIENCE_SECONDS + 0.5
 
 
-def test_overdue_reader_lets_no_other_reader_in():
+def test_overdue_reader_does_not_release_other_readers():
     assert seconds_to_drain(Client(2, Activity.READING), Client(2, Activity.READING, is_held=True)) == 2
 
 
-def test_endless_transaction_is_shown_until_the_deadline(caplog):
+def test_endless_transaction_is_reported_until_the_deadline(caplog):
     shown = []
 
     assert seconds_to_drain(Client(math.inf), show=shown.append) == drain.DRAIN_SECONDS

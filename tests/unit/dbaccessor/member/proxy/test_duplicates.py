@@ -1,4 +1,4 @@
-"""A leader's transport ends a connection full of duplicates, unless that very follower has acknowledged them."""
+"""A leader's transport closes a connection full of duplicates, unless that follower has acknowledged them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`FastElection`: when a node is told to start an election because its leader has ended, and when raft decides."""
+"""`FastElection`: when a node is told to start an election because its leader has exited, and when raft decides."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def silent() -> Answer:
 
 
 def ending() -> Answering:
-    """Return a leader that is about to end: it still hangs up on the first request."""
+    """Return a leader that is about to exit, and so closes the connection on the first request."""
     errors = iter([ConnectionResetError()])
 
     def answer() -> Answer:
@@ -71,7 +71,7 @@ def leaderless(last: LastEntry | None = END, leader: str = LATE) -> Answering:
 
 
 class Node:
-    """A voter that follows LATE, as far as its socket goes. `told`: the types of raft's messages, by sender."""
+    """A fake voter socket that follows LATE. `told` records the raft message types, by sender."""
 
     def __init__(self, leader: str = LATE, role: int = 0, *, wins: bool = True) -> None:
         self.dqlite_id = secrets.randbelow(1 << 62) + 100
@@ -150,7 +150,7 @@ def told(node: Node, late: Answering, other: Answering) -> list[tuple[int, int]]
     return node.told
 
 
-def test_follower_of_an_ended_leader_starts_an_election():
+def test_follower_of_an_exited_leader_starts_an_election():
     """Before that, the node gets two messages that make it test its connection to the other voter."""
     assert told(Node(), refused, leaderless()) == [(12, 3), (12, 3), (11, 6)]
     assert (11, 6) in told(Node(), ending(), leaderless())
@@ -172,9 +172,9 @@ def test_no_election_is_started_unless_every_condition_holds(late: Answering, ot
     assert (11, 6) not in told(Node(), late, other)
 
 
-def test_silent_leader_starts_a_succession_before_the_election_timeout():
+def test_silent_leader_triggers_a_fast_election_before_the_election_timeout():
     class Heard(Exception):
-        """The succession has begun."""
+        """The fast election has started."""
 
     class Watching(FastElection):
         async def arrange(self, terms: Terms) -> None:
@@ -197,7 +197,7 @@ def test_silent_leader_starts_a_succession_before_the_election_timeout():
 
 
 def silence_until_succession(monkeypatch, heartbeats, paused_seconds=0.0, backed_up_seconds=0.0):
-    """Return the time from the leader's last heartbeat to the succession, without a pause of this process."""
+    """Return the time from the leader's last heartbeat to the fast election, without a pause of this process."""
 
     async def run():
         loop = asyncio.get_running_loop()
@@ -281,11 +281,11 @@ def test_log_end_keeps_the_wire_name_of_earlier_versions():
     assert b'"bereft-at":{"term":3,"index":11}' in handshake.encode(leaderless()())
 
 
-def test_succession_is_on_with_each_proven_libdqlite():
+def test_fast_election_is_enabled_with_each_proven_libdqlite():
     assert fast_election.of_proven_library(Any, native.load()) is not None
 
 
-def test_succession_is_off_and_logged_with_an_unproven_libdqlite(caplog: pytest.LogCaptureFixture):
+def test_fast_election_is_disabled_and_logged_with_an_unproven_libdqlite(caplog: pytest.LogCaptureFixture):
     assert fast_election.of_proven_library(Any, SimpleNamespace(proven=False, version="1.19.0")) is None
     assert "libdqlite 1.19.0 is untested" in caplog.text
 
@@ -423,13 +423,13 @@ def test_an_election_finds_the_connections_to_another_follower_open(answers, con
     assert node.leader == node.name
 
 
-def test_a_node_that_does_not_answer_is_told_nothing(monkeypatch: pytest.MonkeyPatch):
+def test_unresponsive_node_is_sent_nothing(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(local_node.LocalNode, "probe", mock.AsyncMock(return_value=None))
 
     assert told(Node(), refused, leaderless()) == []
 
 
-def test_a_failed_test_of_the_connections_does_not_prevent_the_election(monkeypatch: pytest.MonkeyPatch):
+def test_failed_connection_probe_does_not_prevent_the_election(monkeypatch: pytest.MonkeyPatch):
     send_as = local_node.LocalNode.send_as
 
     async def fail_for_other(node, sender, data):

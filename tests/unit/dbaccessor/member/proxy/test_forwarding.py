@@ -37,7 +37,7 @@ def test_raft_bytes_pass_both_ways_between_blocking_sockets(pair):
 
 
 def test_new_entries_do_not_wait_behind_repeated_entries(pair):
-    """The leader sends all that is not acknowledged at each heartbeat, and much of it at once after a cut."""
+    """At each heartbeat the leader resends everything unacknowledged, and a lot of it at once after a partition."""
     near, far = connect(*pair)
     log, new = raft_messages.append_entries(3, MEGABYTES), raft_messages.append_entries(3, 8, after=11)
     expected = raft_messages.opening(8) + log + new
@@ -55,7 +55,7 @@ def test_new_entries_do_not_wait_behind_repeated_entries(pair):
 
 
 @pytest.mark.parametrize("answering", [False, True])
-def test_megabytes_arrive_whole_while_the_reader_is_slow(pair, answering):
+def test_megabytes_arrive_intact_while_the_reader_is_slow(pair, answering):
     near, far = connect_for_payload(*pair)
     source, sink = (far, near) if answering else (near, far)
     data = os.urandom(MEGABYTES)
@@ -163,7 +163,7 @@ def test_both_directions_at_once_do_not_wait_for_each_other(pair):
     assert received == {"near": MEGABYTES, "far": MEGABYTES}
 
 
-def test_the_end_of_either_side_ends_the_other(pair):
+def test_closing_either_side_closes_the_other(pair):
     for ends in (0, 1):
         streams = connect(*pair)
         streams[ends].close()
@@ -245,7 +245,7 @@ def test_drop_connections_closes_outgoing_connections_too(pair):
         assert far.recv(10) == b""
 
 
-def test_new_certificates_serve_new_connections_and_old_connections_live_on(pair, authority, tmp_path):
+def test_new_certificates_serve_new_connections_and_old_connections_stay_open(pair, authority, tmp_path):
     zero, one = pair
     near, far = connect_for_payload(zero, one)
     authority.rotate(retire=True)

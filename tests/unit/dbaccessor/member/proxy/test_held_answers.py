@@ -1,4 +1,4 @@
-"""What a client gets that begins a transaction while the leader drains."""
+"""What a client receives if it begins a transaction while the leader is draining."""
 
 import asyncio
 import contextlib
@@ -47,7 +47,7 @@ async def received_after_drain(requests, answers):
         return await asyncio.get_running_loop().sock_recv(client, 1000)
 
 
-def test_the_answer_to_begin_is_sent_after_the_drain():
+def test_response_to_begin_is_sent_after_the_drain():
     assert asyncio.run(received_after_drain(pipeline.LOCK, [fake_node.result()])) == fake_node.result()
 
 
@@ -62,7 +62,7 @@ def test_a_grant_from_before_the_end_of_the_drain_is_never_sent(is_split):
     )
 
 
-def test_a_client_that_goes_on_without_the_held_answer_gets_both_answers_in_order():
+def test_client_that_does_not_wait_for_the_held_response_gets_both_in_order():
     async def play():
         loop = asyncio.get_running_loop()
         async with holding(pipeline.LOCK, [fake_node.result()]) as (pump, client, node):
@@ -87,7 +87,7 @@ def test_resume_for_a_client_that_has_left_ends_its_connection_to_the_node():
     asyncio.run(play())
 
 
-def test_an_answer_after_the_drain_reaches_a_slow_client_whole():
+def test_response_after_the_drain_reaches_a_slow_client_intact():
     answer = fake_node.rows(*range(3000))
 
     async def play():

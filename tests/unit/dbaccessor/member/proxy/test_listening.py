@@ -51,7 +51,7 @@ def resolve_to(monkeypatch, *ips, error=None):
 
 
 @pytest.mark.parametrize(("before", "closes"), [("127.0.0.2", False), ("127.0.0.9", True), ("::", True)])
-def test_the_old_listener_closes_first_if_it_has_another_members_address_or_all_addresses(before, closes):
+def test_old_listener_closes_first_if_it_has_a_peer_address_or_the_wildcard(before, closes):
     proxy = AsyncMock(listening=(before, 7000))
 
     listen_on(Listening(Mock(keyring=None), proxy), "127.0.0.1")

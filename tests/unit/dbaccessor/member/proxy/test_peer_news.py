@@ -1,4 +1,4 @@
-"""`PeerNews`: calls and answers of peers wake the worker's loop only if they bring a newer epoch."""
+"""`PeerNews`: peers' calls and responses wake the worker's loop only if they report a newer epoch."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ def test_answer_without_a_newer_epoch_does_not_wake_the_worker(tmp_path: Path):
         lambda news: news.record_hello(hello(NEWER, controller_id="9")),
     ],
 )
-def test_a_newer_epoch_wakes_the_worker_at_once(tmp_path: Path, work: Callable[[PeerNews], None]):
+def test_newer_epoch_wakes_the_worker_immediately(tmp_path: Path, work: Callable[[PeerNews], None]):
     made = play(tmp_path, work)
 
     assert made.news.newer_epoch == NEWER

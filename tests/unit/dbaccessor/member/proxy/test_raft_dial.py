@@ -1,4 +1,4 @@
-"""Dialling a peer for raft: when it is worth trying again, and when it is not."""
+"""Dialling a peer for raft: when a failed attempt is retried, and when it is not."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_starting_node_is_retried_for_starting_seconds(proxy, dial_raft):
 @pytest.mark.parametrize(
     "other", [{"cluster_uuid": "v"}, {"epoch": Epoch(2, "bb")}, {"epoch": Epoch(1, "bb")}, {"name": "controller-1-999"}]
 )
-def test_a_node_of_another_cluster_epoch_or_name_is_refused_at_once(proxy, dial_raft, other):
+def test_node_of_another_cluster_epoch_or_name_is_refused_immediately(proxy, dial_raft, other):
     proxy.facts = msgspec.structs.replace(proxy.facts, **other)
     made = dial_raft(proxy.listening[1])
     made.dialer.saw("1")
@@ -88,7 +88,7 @@ def test_a_node_of_another_cluster_epoch_or_name_is_refused_at_once(proxy, dial_
     assert refused.value.answer.name == proxy.facts.name
 
 
-def test_an_unknown_address_fails_at_once_and_says_so(dial_raft):
+def test_unknown_address_fails_immediately_with_a_reason(dial_raft):
     with pytest.raises(DialError, match="no address is known for member 7"):
         dial_raft(1).connect("controller-7-7")
 

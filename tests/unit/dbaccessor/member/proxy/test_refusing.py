@@ -186,7 +186,7 @@ def test_untrusted_client_is_told_that_its_credential_is_refused(
     assert has_facts(words, "not trust", "this client's certificate")
 
 
-def test_client_without_a_key_names_its_own_folder(pair, authority, tmp_path):
+def test_client_without_a_key_names_its_own_directory(pair, authority, tmp_path):
     folder = authority.write(tmp_path / "client", "7")
     (folder / "key.pem").unlink()
 

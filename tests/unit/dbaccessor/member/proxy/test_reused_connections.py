@@ -1,4 +1,4 @@
-"""The connection on which a client has found the leader also carries its statements, if it is as good as a new one."""
+"""A client reuses the connection on which it found the leader, if that connection is equivalent to a new one."""
 
 import asyncio
 from unittest import mock
