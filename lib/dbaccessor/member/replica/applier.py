@@ -37,33 +37,33 @@ BUILDING: Final = "the replica is being built"
 # If no reader asks for newer entries, the replica advances at this interval. A page that changes many times in one
 # interval is then written only once.
 _TICK_SECONDS: Final = 0.5
-# This much of the disk must stay free for the node. So must the size of all databases, for the node's next snapshot.
+# This much disk space must stay free for the node, plus the size of all databases for the node's next snapshot.
 MIN_FREE_BYTES: Final = 256 << 20
-# A build needs this much more, so that a nearly full disk does not lose the new replica again at once.
+# A build needs this much extra, so that a nearly full disk does not force out the new replica immediately.
 _BUILD_MARGIN_BYTES: Final = MIN_FREE_BYTES // 4
-# Between two ticks, this much may be written without another look at the disk's free space.
+# Between ticks, this much may be written without checking the free disk space again.
 _UNCHECKED_BYTES: Final = 4 << 20
 # While a program keeps a cursor open, the write-ahead log cannot be emptied. If it grows beyond this size, and beyond
-# twice the size of all databases, the replica is built again. The cursor keeps the old files, which then stop growing.
+# twice the size of all databases, the replica is rebuilt. The cursor keeps the old files, which then stop growing.
 MAX_WAL_BYTES: Final = 512 << 20
 # A database takes six file descriptors. Three quarters of the process's limit must remain for the node and the proxy.
 _FILE_LIMIT_PER_DATABASE: Final = 6 * 4
-# A failed attempt is followed by a pause. The next attempt starts no sooner than _PAUSE_FACTOR times the processor time
-# of the failed one after its start. So a replica that fails again and again takes at most a fifth of a core.
+# A failed attempt is followed by a pause. The next attempt starts no sooner than _PAUSE_FACTOR times the failed
+# attempt's CPU time after that attempt began, so a replica that keeps failing uses at most a fifth of a core.
 _MIN_PAUSE_SECONDS: Final = 1.0
 _PAUSE_FACTOR: Final = 5
 _MAX_COUNTED_CPU_SECONDS: Final = 60.0
 
 
 class _Obstacle(Exception):
-    """The replica must be deleted, and can be built again later. The message is the reason for the member's status."""
+    """The replica must be deleted, but can be rebuilt later. The message is shown in the member's status."""
 
 
 class Applier:
-    """Keeps the replica during one run of the member's node. The constructor starts the thread, and `stop` ends it.
+    """Maintains the replica for one run of the member's node. The constructor starts the thread; `stop` ends it.
 
-    `terms` is what the member's proxy has learned from the Raft messages of that run. `reason` says why no replica is
-    offered, and is "" while one is.
+    `terms` is what the member's proxy has learned from the Raft messages of that run. `reason` explains why no replica
+    is offered, and is "" while one is.
     """
 
     def __init__(self, state_dir: Path, identity: Identity, terms: Terms) -> None:
@@ -72,16 +72,16 @@ class Applier:
         self._identity = identity
         self._raft_dir = state_dir / store.DATA
         self._home = state_dir / shared_state.FOLDER
-        # These two outlast a failed replica, so that the next attempt fails before it has written much.
+        # These two survive a failed replica, so that the next attempt fails before it has written much.
         self._size_bytes = 0
         self._database_count = 0
-        self._allowance_bytes = 0  # This much may still be written before the next look at the disk.
+        self._allowance_bytes = 0  # How much may still be written before the next disk space check.
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="dbaccessor-replica", daemon=True)
         self._thread.start()
 
     def stop(self, timeout_seconds: float) -> bool:
-        """Ask the thread to delete the replica and to end. Return whether it has done so in time."""
+        """Ask the thread to delete the replica and exit. Return whether it did so in time."""
         self._stopping.set()
         self._thread.join(timeout_seconds)
         return not self._thread.is_alive()
@@ -90,16 +90,16 @@ class Applier:
         while not self._stopping.is_set():
             began_at = time.monotonic()
             cpu_seconds_before = time.thread_time()
-            self._keep_one_replica()
+            self._build_and_serve()
             cpu_seconds = min(time.thread_time() - cpu_seconds_before, _MAX_COUNTED_CPU_SECONDS)
             next_attempt_at = began_at + _PAUSE_FACTOR * cpu_seconds
             self._stopping.wait(max(_MIN_PAUSE_SECONDS, next_attempt_at - time.monotonic()))
 
-    def _keep_one_replica(self) -> None:
+    def _build_and_serve(self) -> None:
         """Build a replica, and serve it until something fails. Then update `reason`, and delete the replica."""
-        # Each replica gets a new folder, so a program with an old Offer cannot open a file that is still being built.
-        folder = self._home / secrets.token_hex(8)
-        replica = Replica(self._raft_dir, folder, self.terms.recent_entries, before_write=self._check_write)
+        # Each replica gets a new directory, so a program with an old Offer cannot open a file that is being built.
+        directory = self._home / secrets.token_hex(8)
+        replica = Replica(self._raft_dir, directory, self.terms.recent_entries, before_write=self._check_write)
         try:
             self.terms.recent_entries.is_wanted = True
             self._build(replica)
@@ -144,18 +144,18 @@ class Applier:
             self._stopping.wait(_TICK_SECONDS)
 
     def _check_write(self, more_bytes: int, database_count: int) -> None:
-        """Raise _Obstacle if the node has stopped, or if there is no room for so many more bytes, or databases."""
+        """Raise _Obstacle if the node has stopped, or if there is no room for this many more bytes or databases."""
         # Once the node has stopped, its directory may get the log of another epoch.
         if self._stopping.is_set() or self.terms.report is None:
             raise _Obstacle("the node has stopped, or its Raft messages cannot be read")
-        # A call with 0 bytes always asks the system. It comes from a tick, or after a snapshot's files were written.
+        # A call with 0 bytes always does a full check. It comes from a tick, or follows the unpacking of a snapshot.
         if 0 < more_bytes <= self._allowance_bytes and database_count <= self._database_count:
             self._allowance_bytes -= more_bytes
         else:
             self._check_resources(more_bytes, database_count)
 
     def _check_resources(self, more_bytes: int, database_count: int) -> None:
-        """Ask the system whether there is room for so many more bytes, and databases. Raises _Obstacle."""
+        """Check that there are enough disk space and file descriptors for this write. Raises _Obstacle."""
         self._database_count = max(self._database_count, database_count)
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         if self._database_count * _FILE_LIMIT_PER_DATABASE > limit:
@@ -167,7 +167,7 @@ class Applier:
             raise _Obstacle(f"the disk that holds {self._home.parent} has less than {needed_bytes >> 20} MiB free")
 
     def _serve_until_members_change(self, replica: Replica) -> None:
-        """Offer the replica, and answer the programs' requests. An Offer names the voters, so it ends with a change."""
+        """Offer the replica and serve requests. An Offer lists the voters, so it is valid only until they change."""
         members_index = replica.members_index
         with contextlib.closing(OfferServer(self._home, self._make_offer(replica))) as server:
             self.terms.watch(server.shared.show_term)
@@ -180,18 +180,18 @@ class Applier:
                 timeout_seconds = next_tick_at - time.monotonic() if target is None else waiting_requests.RETRY_SECONDS
                 request = server.receive(timeout_seconds)
                 if request is not None:
-                    target = _take_request(request, server=server, replica=replica, waiting=waiting) or target
+                    target = _handle_request(request, server=server, replica=replica, waiting=waiting) or target
                 if target is not None:
                     replica.advance(*target)
                 if time.monotonic() >= next_tick_at:
                     self._tick(replica)
                     next_tick_at = time.monotonic() + _TICK_SECONDS
-                # A program must never see a position that lies after a change of the voters in its Offer.
+                # A program must never see a position beyond a change to the voters in its Offer.
                 if replica.members_index != members_index:
                     return
                 server.shared.position = replica.position
-                for due in waiting.take_due(replica.position, now=time.monotonic()):
-                    server.answer(due, is_yes=True)
+                for due_request in waiting.take_due(replica.position, now=time.monotonic()):
+                    server.answer(due_request, is_yes=True)
                 replica.checkpoint()  # This comes last, so that the program does not wait for it.
 
     def _make_offer(self, replica: Replica) -> Offer:
@@ -204,7 +204,7 @@ class Applier:
         )
 
     def _tick(self, replica: Replica) -> None:
-        """Apply what has been committed since the last tick. Raises _Obstacle if the replica must be built again."""
+        """Apply what has been committed since the last tick. Raises _Obstacle if the replica must be rebuilt."""
         self._size_bytes = replica.size_bytes
         self._check_write(0, self._database_count)
         term, commit_index = self.terms.indexes.committed
@@ -219,10 +219,10 @@ class Applier:
             raise _Obstacle(BUILDING)
 
 
-def _take_request(
+def _handle_request(
     request: ReaderMessage, *, server: OfferServer, replica: Replica, waiting: WaitingRequests
 ) -> tuple[int, int] | None:
-    """Let a request to advance wait, and return its term and index. Answer any other request at once."""
+    """Queue a request to advance, and return its term and index. Respond to any other request immediately."""
     if request.data.startswith(shared_state.CHECK_MARK):
         database = request.data.removeprefix(shared_state.CHECK_MARK).decode(errors="replace")
         file = replica.files.get(database)
@@ -237,7 +237,7 @@ def _take_request(
 
 
 def _is_intact(file: WalFile) -> bool:
-    """Return False if one of a database's files is deleted or replaced. Raises OSError if one was overwritten."""
+    """Return False if one of a database's files was deleted or replaced. Raises OSError if one was overwritten."""
     if not file.is_in_place():
         return False
     file.check_unchanged()

@@ -2,8 +2,8 @@
 
 An entry comes from memory if the proxy still has it, and otherwise from the disk.
 
-The node takes no notice of this reader. At any moment, it may append entries, truncate uncommitted ones, rename a full
-segment, or delete old segments after a snapshot. docs/contribute/read-proofs.md says why reading is safe nevertheless.
+The node is unaware of this reader. At any moment, it may append entries, truncate uncommitted ones, rename a full
+segment, or delete old segments after a snapshot. docs/contribute/read-proofs.md explains why reading is still safe.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from dbaccessor.dqlite.raft.file_format import Listing
 from dbaccessor.dqlite.raft.recent_entries import RecentEntries
 from dbaccessor.member.replica.segment_reader import SegmentReader
 
-# After so many bytes from memory, the node has begun another segment. An open one could then not be freed on the disk.
+# After this many bytes from memory, the node has started a new segment. Keeping the old one open would pin its space.
 _SEGMENT_BYTES: Final = 8 << 20
 
 
@@ -51,7 +51,7 @@ class LogTail:
     def __init__(self, directory: Path, position: int, recent: RecentEntries) -> None:
         self.position = position
         self._recent = recent
-        self._bytes_from_memory = 0  # These have been yielded since the disk was last read.
+        self._bytes_from_memory = 0  # The number of bytes yielded since the disk was last read.
         self._directory = directory
         self._verified_term = 0  # The log on the disk is known to agree with the log of this term's leader.
         self._segment: SegmentReader | None = None
@@ -135,14 +135,14 @@ class LogTail:
         Return None if that is the segment `already_open`, or if it is not certain yet which segment it is.
         """
         listing = Listing.of(self._directory)
-        located = _locate(listing, index)
-        if located is None:
+        segment_name = _locate(listing, index)
+        if segment_name is None:
             return None
-        path = self._directory / located.name
+        path = self._directory / segment_name.name
         with contextlib.ExitStack() as on_failure, contextlib.suppress(FileNotFoundError):
             if already_open is not None and os.path.samestat(already_open.stat, path.stat()):
                 return None
-            segment = SegmentReader(path, located.first_index)
+            segment = SegmentReader(path, segment_name.first_index)
             on_failure.callback(segment.close)
             # The name of a segment that is still being written has no index, so `_locate` has inferred it from the
             # other files. That is right only if the segment has begun, and the files have not changed meanwhile.
@@ -150,7 +150,9 @@ class LogTail:
             if not has_begun or Listing.of(self._directory) != listing:
                 return None
             if not segment.has_known_format():
-                raise file_format.UnknownFormat(f"{located.name} has an unknown format: install a tested libdqlite")
+                raise file_format.UnknownFormat(
+                    f"{segment_name.name} has an unknown format: install a tested libdqlite"
+                )
             on_failure.pop_all()
             return segment
         return None  # The node has renamed or deleted the file since it was listed.

@@ -20,21 +20,21 @@ from dbaccessor.state import unix_sockets
 
 
 class ReaderMessage(NamedTuple):
-    """A program's request, and the socket on which it waits for the answer."""
+    """A program's request, and the socket on which it waits for the response."""
 
     sender: socket.socket
     data: bytes
 
 
 class OfferServer:
-    """Listens in the folder `home`, and sends `offer` to each program that connects. A new Offer needs a new server.
+    """Listens in the `home` directory, and sends `offer` to each program that connects. A new Offer needs a new server.
 
     `shared` is the memory that all these programs can read. The server has no thread: it works only during `receive`.
     """
 
     def __init__(self, home: Path, offer: Offer) -> None:
         self._encoded_offer = msgspec.json.encode(offer)
-        self._readable: list[socket.socket] = []  # The last `select` has reported these, and they still wait.
+        self._readable: list[socket.socket] = []  # Reported by the last `select`, but not yet handled.
         with contextlib.ExitStack() as resources:
             self._descriptor = shared_state.new_descriptor()
             resources.callback(os.close, self._descriptor)
@@ -84,6 +84,6 @@ class OfferServer:
         with contextlib.suppress(OSError):
             socket.send_fds(program, buffers=[self._encoded_offer], fds=[self._descriptor], flags=socket.MSG_NOSIGNAL)
 
-    def _register(self, watched: socket.socket) -> None:
-        watched.setblocking(False)
-        self._selector.register(watched, selectors.EVENT_READ, data=watched)
+    def _register(self, stream: socket.socket) -> None:
+        stream.setblocking(False)
+        self._selector.register(stream, selectors.EVENT_READ, data=stream)

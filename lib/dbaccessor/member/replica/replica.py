@@ -1,4 +1,4 @@
-"""The replica's files: one SQLite database for each of the node's databases, all in one folder.
+"""The replica's files: one SQLite database for each of the node's databases, all in one directory.
 
 A replica begins with the content of the node's newest snapshot, and then applies the entries of the Raft log.
 """
@@ -59,7 +59,7 @@ class Replica:
         return sum(file.page_count * wal_file.PAGE_BYTES for file in self.files.values())
 
     def load_snapshot(self) -> None:
-        """Create the folder, and fill it with the databases of the node's newest snapshot, if there is one."""
+        """Create the directory, and fill it with the databases of the node's newest snapshot, if there is one."""
         self.folder.mkdir(mode=0o700)
         _, index, _, name = file_format.Listing.of(self._raft_dir).snapshot
         if not name:
@@ -68,15 +68,15 @@ class Replica:
         if damage := snapshot_file.meta_damage(meta_file):
             raise ValueError(damage)
         self.voters = membership.voters_in(meta_file.read_bytes()[file_format.SNAPSHOT_HEAD.size :])
-        unpacked = self.folder / "snapshot"
-        unpacked.mkdir()
-        for database, path in log_content.write_snapshot(self._raft_dir / name, unpacked).items():
+        snapshot_dir = self.folder / "snapshot"
+        snapshot_dir.mkdir()
+        for database, path in log_content.write_snapshot(self._raft_dir / name, snapshot_dir).items():
             self._before_write(0, len(self.files))
             if _belongs_in_replica(database) and path.stat().st_size > 0:
                 final_path = path.rename(shared_state.file_of(self.folder, database))
                 self.files[database] = WalFile(final_path)
                 self._close_if_deleted(database)
-        shutil.rmtree(unpacked)
+        shutil.rmtree(snapshot_dir)
         self.position = index
         self.members_index = index
         self._log_tail.position = index
@@ -136,7 +136,7 @@ class Replica:
         self.position = self._log_tail.position
 
     def _close_if_deleted(self, database: str) -> None:
-        """Give back the disk space and the descriptors of a database that has only its first page left.
+        """Release the disk space and the descriptors of a database that has only its first page left.
 
         The file stays, because a program may still have it open when the name is used again.
         """
@@ -164,5 +164,5 @@ class Replica:
 
 
 def _belongs_in_replica(database: str) -> bool:
-    """Return whether programs can read this database locally. A valid name is also safe as the name of a file."""
+    """Return whether programs can read this database locally. A valid name is also safe as a file name."""
     return database != CONTROLLER and statements.is_database_name(database)

@@ -1,7 +1,7 @@
 """Reads one segment file of the Raft log, to which the node may still be appending.
 
 A segment is a sequence of batches. Each batch has a header and the data of its entries, and each of the two has a
-checksum. So a reader can tell whether the node has finished writing a batch.
+checksum, so a reader can tell whether the node has finished writing a batch.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from dbaccessor.dqlite.raft.file_format import WORD, Batch
 
 # With O_DIRECT, the offset, the size and the memory of a read must be aligned to this size.
 _BLOCK_BYTES: Final = 4096
-# A program's query usually waits for one entry, but the applier's tick may find hundreds. So the first read is small,
-# and each further read of the same pass is twice as large.
+# A program's query usually waits for one entry, but the applier's tick may find hundreds. The first read is therefore
+# small, and each further read of the same pass is twice as large.
 _MIN_READ_BYTES = 8 * _BLOCK_BYTES
 _MAX_READ_BYTES = 64 * _BLOCK_BYTES
 _EMPTY: Final = memoryview(b"")
@@ -86,9 +86,9 @@ class SegmentReader:
 
     def _fill_buffer(self, offset: int, size: int) -> None:
         self._buffer_offset = offset - offset % _BLOCK_BYTES
-        wanted_bytes = max(offset + size - self._buffer_offset, self._read_ahead_bytes)
+        min_bytes = max(offset + size - self._buffer_offset, self._read_ahead_bytes)
         self._read_ahead_bytes = min(2 * self._read_ahead_bytes, _MAX_READ_BYTES)
-        block_count = (wanted_bytes + _BLOCK_BYTES - 1) // _BLOCK_BYTES
+        block_count = (min_bytes + _BLOCK_BYTES - 1) // _BLOCK_BYTES
         # An anonymous mapping is aligned memory. Each read gets a new one, because callers keep views of the old one.
         memory = mmap.mmap(-1, block_count * _BLOCK_BYTES, flags=mmap.MAP_PRIVATE)
         read_bytes = os.preadv(self._descriptor, [memory], self._buffer_offset)

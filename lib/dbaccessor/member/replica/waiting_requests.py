@@ -1,4 +1,4 @@
-"""The requests to advance the replica that the applier has not answered yet. No I/O.
+"""Tracks the pending requests to advance the replica. Performs no I/O.
 
 The other voters may commit an entry before it reaches this member. A program that asks for such an entry gets it sooner
 by waiting a moment than by going to the leader.
@@ -14,7 +14,7 @@ MAX_WAIT_SECONDS = 0.005
 RETRY_SECONDS: Final = 0.001
 
 
-class _Waiting(NamedTuple):
+class _PendingRequest(NamedTuple):
     request: ReaderMessage
     term: int
     log_index: int
@@ -22,15 +22,15 @@ class _Waiting(NamedTuple):
 
 
 class WaitingRequests:
-    """Holds each request until the replica has reached its index, or for MAX_WAIT_SECONDS at most."""
+    """Holds each request until the replica has reached its index, for at most MAX_WAIT_SECONDS."""
 
     def __init__(self) -> None:
-        self._waiting: list[_Waiting] = []
-        # A request has waited in vain for this index. Until the replica has it, this member lags, and no request waits.
+        self._waiting: list[_PendingRequest] = []
+        # A request timed out waiting for this index. Until the replica has it, this member lags, and no request waits.
         self._missed_index = 0
 
     def add(self, request: ReaderMessage, *, term: int, index: int, now: float) -> None:
-        self._waiting.append(_Waiting(request, term, index, deadline=now + MAX_WAIT_SECONDS))
+        self._waiting.append(_PendingRequest(request, term, index, deadline=now + MAX_WAIT_SECONDS))
 
     def oldest_target(self) -> tuple[int, int] | None:
         """Return the term and the index for which the oldest request waits, or None if no request waits."""

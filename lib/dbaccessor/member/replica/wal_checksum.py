@@ -15,7 +15,7 @@ from typing import Final
 
 from dbaccessor.dqlite import library_file
 
-# A checksum consists of two sums of 32 bits.
+# A checksum consists of two 32-bit sums.
 Checksum = tuple[int, int]
 INITIAL: Final[Checksum] = (0, 0)
 _WORD_MASK: Final = 0xFFFFFFFF
@@ -26,8 +26,8 @@ def extend(checksum: Checksum, data: bytes | memoryview) -> Checksum:
     first, second = checksum
     c_function = _load_c_function()
     if c_function is not None:
-        both = c_function(bytes(data), len(data), first, second)
-        return both >> 32, both & _WORD_MASK
+        packed_sums = c_function(bytes(data), len(data), first, second)
+        return packed_sums >> 32, packed_sums & _WORD_MASK
     for even_word, odd_word in struct.iter_unpack("<II", data):
         first = (first + even_word + second) & _WORD_MASK
         second = (second + odd_word + first) & _WORD_MASK
@@ -36,7 +36,7 @@ def extend(checksum: Checksum, data: bytes | memoryview) -> Checksum:
 
 @functools.cache
 def _load_c_function() -> Callable[[bytes, int, int, int], int] | None:
-    """Return the function of engine/src/wal_checksum.c, or None if the library is not the engine."""
+    """Return the function from engine/src/wal_checksum.c, or None if the library is not the engine."""
     prototype = ctypes.PYFUNCTYPE(c_uint64, c_char_p, c_size_t, c_uint32, c_uint32)
     try:
         return prototype(("dbaccessor_wal_checksum", ctypes.PyDLL(library_file.path())))

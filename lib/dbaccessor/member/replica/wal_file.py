@@ -5,7 +5,8 @@ database's write-ahead log (WAL) itself, in the format of https://sqlite.org/fil
 updates the `wal_index`. Only checkpoints are left to SQLite. Nothing is synced, because the replica is a cache.
 
 No other program may change the files. This module holds SQLite's write lock, so another program's statement fails with
-"database is locked". A write that ignores the lock is detected by a file's size or time, or by the header of the index.
+"database is locked". A write that ignores the lock is detected from a file's size or modification time, or from the
+index header.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from dbaccessor.member.replica.wal_index import COMMIT_COUNT_BYTES, IndexHeader,
 
 PAGE_BYTES: Final = 4096
 FIRST_PAGE: Final = 1
-_PAGE_COUNT_BYTES: Final = slice(28, 32)  # This is where the first page has the size of the database.
+_PAGE_COUNT_BYTES: Final = slice(28, 32)  # The database size field in the first page.
 
 # The WAL begins with a header: a magic number, the version, the page size, the number of the checkpoint, the salt, and
 # then the checksum of these fields.
@@ -41,15 +42,15 @@ _SALT_BYTES: Final = 8
 _FRAME_START: Final = struct.Struct(">II")
 _FRAME_BYTES: Final = _FRAME_START.size + _SALT_BYTES + _CHECKSUM.size + PAGE_BYTES
 
-# The kernel updates a file's time only once in each of its ticks, so a foreign write right after ours could keep the
-# same time. Therefore, the time is set back by this much after each of our writes.
+# The kernel updates a file's modification time only once per tick, so a foreign write right after ours could leave it
+# unchanged. The time is therefore set back by this much after each of our writes.
 _BACKDATE_SECONDS: Final = 2.0
 
-_FRAMES_PER_WRITE: Final = 64  # A transaction may have hundreds of megabytes, which must not be copied at once.
+_FRAMES_PER_WRITE: Final = 64  # A transaction may be hundreds of megabytes, so copy it in parts.
 _CHECKPOINT_FRAMES: Final = 1000  # A checkpoint is due after this many new frames.
 _CHECKPOINT_WAIT_SECONDS: Final = 0.005  # A checkpoint waits this long for readers.
 
-# The content of pages, by their numbers.
+# Page contents by page number.
 Pages = Mapping[int, bytes | memoryview]
 
 
@@ -77,7 +78,7 @@ class WalFile:
         self._path = path
         self._wal_path = Path(f"{path}-wal")
         self._checkpoint_at_bytes = _CHECKPOINT_FRAMES * _FRAME_BYTES
-        # These two describe the files as our last write has left them.
+        # The state of the files after our last write.
         self._expected_stamps: dict[Path, Stamp] = {}
         self._expected_header = b""
         index_path = Path(f"{path}-shm")
@@ -193,7 +194,7 @@ class WalFile:
         self._checkpoint_at_bytes = self.wal_bytes + _CHECKPOINT_FRAMES * _FRAME_BYTES
 
     def _write_wal_header(self, salt: bytes) -> Checksum:
-        """Begin an empty WAL. Return the checksum that its first frame continues."""
+        """Write the header of an empty WAL. Return the checksum that its first frame continues."""
         checkpoint_number = 0
         header = _WAL_HEADER.pack(_LITTLE_ENDIAN_MAGIC, wal_index.VERSION, PAGE_BYTES, checkpoint_number, salt)
         checksum = wal_checksum.extend(wal_checksum.INITIAL, header)
@@ -204,11 +205,11 @@ class WalFile:
         if os.pwrite(self._wal_descriptor, data, offset) < len(data):
             raise OSError("the disk is full")
 
-    def _note_own_write(self, *written: Path) -> None:
-        """Remember the present state of the index and of these files, as the one that `check_unchanged` expects."""
+    def _note_own_write(self, *paths: Path) -> None:
+        """Record the current state of the index and of these files as the one that `check_unchanged` expects."""
         self._expected_header = self._index.read_header_bytes()
         backdated = time.time() - _BACKDATE_SECONDS
-        for path in written:
+        for path in paths:
             os.utime(path, times=(backdated, backdated))
             self._expected_stamps[path] = stamp_of(path)
 

@@ -16,13 +16,13 @@ from typing import Final, NamedTuple
 
 from dbaccessor.member.replica import wal_checksum
 
-# The version of the format, both of the index and of the log.
+# The format version of both the index and the log.
 VERSION: Final = 3007000
 
 _HEADER: Final = struct.Struct("<I4xIBBHIIII8s")
 _HEADER_CHECKSUM: Final = struct.Struct("<II")
 _HEADER_BYTES: Final = _HEADER.size + _HEADER_CHECKSUM.size  # The file begins with two copies of this size.
-# This is where a header has its `commit_count`. A checkpoint does not change that field.
+# The position of `commit_count` in a header. A checkpoint does not change that field.
 COMMIT_COUNT_BYTES: Final = slice(8, 12)
 
 _BLOCK_BYTES: Final = 32768
@@ -80,7 +80,7 @@ class WalIndex:
     def read_header_bytes(self) -> bytes:
         """Return both copies of the header, for a comparison with an earlier state.
 
-        This avoids the mapping, which would end the process with SIGBUS if another program has truncated the file.
+        This avoids the mapping, which would kill the process with SIGBUS if another program had truncated the file.
         """
         return os.pread(self._descriptor, 2 * _HEADER_BYTES, 0)
 
@@ -128,7 +128,7 @@ class WalIndex:
         self._set_write_lock(fcntl.F_UNLCK)
 
     def _set_write_lock(self, lock_type: int) -> None:
-        # This kind of lock belongs to the open file, not to the process. So this process's SQLite cannot drop it.
+        # This kind of lock belongs to the open file, not to the process, so this process's SQLite cannot drop it.
         request = _FLOCK.pack(lock_type, os.SEEK_SET, _WRITE_LOCK_OFFSET, 1, 0)
         fcntl.fcntl(self._descriptor, fcntl.F_OFD_SETLK, request)
 
@@ -136,7 +136,7 @@ class WalIndex:
         """Return a block as writable memory, and extend the file if necessary."""
         while len(self._blocks) <= block_number:
             offset = len(self._blocks) * _BLOCK_BYTES
-            # The space is reserved first. On a full disk, a write to the mapping would end the process with SIGBUS.
+            # Reserve the space first. On a full disk, a write to the mapping would kill the process with SIGBUS.
             os.posix_fallocate(self._descriptor, offset, _BLOCK_BYTES)
             memory = memoryview(mmap.mmap(self._descriptor, _BLOCK_BYTES, offset=offset))
             hash_table = memory[_WORDS_PER_BLOCK * _WORD_BYTES :].cast("H")

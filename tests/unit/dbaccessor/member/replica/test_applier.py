@@ -1,4 +1,4 @@
-"""The applier gives its replica up with a reason, and never takes the node's room."""
+"""The applier discards its replica with a reason, and never uses resources that the node needs."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ def test_a_request_waits_for_its_entry_while_others_are_answered(running, connec
     assert len(list((tmp_path / shared_state.FOLDER).glob("*/shop.sqlite"))) == 1
 
 
-def test_after_a_wait_in_vain_no_request_waits_until_the_entry_has_come(running, connect, tmp_path, monkeypatch):
+def test_after_a_timeout_no_request_waits_until_the_entry_arrives(running, connect, tmp_path, monkeypatch):
     program = connect()
     program.ask_for(3)
     assert program.position_at_answer() == 2
@@ -134,7 +134,7 @@ def test_after_a_wait_in_vain_no_request_waits_until_the_entry_has_come(running,
         program.position_at_answer()
 
 
-def test_a_write_beyond_the_spare_room_is_refused_between_two_ticks(running, connect, tmp_path, monkeypatch):
+def test_write_beyond_the_spare_space_is_refused_between_two_ticks(running, connect, tmp_path, monkeypatch):
     looks = []
     monkeypatch.setattr(applier, "_TICK_SECONDS", 60)
     usage = shutil.disk_usage(tmp_path)._replace(free=applier.MIN_FREE_BYTES + 100)
@@ -151,7 +151,7 @@ def test_a_write_beyond_the_spare_room_is_refused_between_two_ticks(running, con
     assert program.shared.position == 0
 
 
-def test_a_full_disk_loses_the_replica_until_there_is_room(running: Applier, tmp_path: Path):
+def test_full_disk_discards_the_replica_until_there_is_space(running: Applier, tmp_path: Path):
     with pytest.MonkeyPatch.context() as full:
         full.setattr(applier, "MIN_FREE_BYTES", 1 << 60)
         until(lambda: "MiB free" in running.reason and not (tmp_path / shared_state.FOLDER).exists())
@@ -159,7 +159,7 @@ def test_a_full_disk_loses_the_replica_until_there_is_room(running: Applier, tmp
     until(lambda: not running.reason)
 
 
-def test_too_many_databases_lose_the_replica_before_the_node_lacks_descriptors(running, tmp_path: Path, monkeypatch):
+def test_too_many_databases_discard_the_replica_before_descriptors_run_out(running, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(resource, "getrlimit", lambda _: (100, 100))
     with (tmp_path / store.DATA / "open-1").open("ab") as log:
         for n in range(5):

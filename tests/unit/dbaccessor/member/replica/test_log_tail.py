@@ -1,4 +1,4 @@
-"""Reading a log whose files change meanwhile."""
+"""Reading a log whose files are changing concurrently."""
 
 from __future__ import annotations
 
@@ -90,7 +90,9 @@ def test_a_deposed_leaders_entries_are_never_taken_from_memory(tmp_path: Path, t
 
 
 @pytest.mark.parametrize("segment_bytes", [0, 1 << 20])
-def test_memory_and_disk_take_turns_across_segments(tmp_path: Path, tail, recent, monkeypatch, segment_bytes):
+def test_reads_alternate_between_memory_and_disk_across_segments(
+    tmp_path: Path, tail, recent, monkeypatch, segment_bytes
+):
     monkeypatch.setattr(log_tail, "_SEGMENT_BYTES", segment_bytes)
     closed(tmp_path, 1, (1, 8), (1, 16), (1, 24), (1, 32))
     segment(tmp_path / "open-2", (1, 40), (1, 48))
@@ -119,7 +121,7 @@ def test_a_truncation_between_listing_and_opening_misnumbers_no_entry(tmp_path: 
     assert read(tail, 2, 3) == [], "entry 2 was taken for entry 3"
 
 
-def test_an_entry_that_is_half_written_comes_when_it_is_whole(tmp_path: Path, tail: LogTail):
+def test_half_written_entry_is_returned_once_it_is_complete(tmp_path: Path, tail: LogTail):
     path = segment(tmp_path / "open-1", (1, 8), (1, 5000))
     whole = path.read_bytes()
     path.write_bytes(whole[:4096].ljust(len(whole), b"\0"))

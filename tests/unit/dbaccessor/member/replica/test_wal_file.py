@@ -1,4 +1,4 @@
-"""Pages that are committed by hand read like those that SQLite has written."""
+"""Pages that are committed directly read the same as pages that SQLite has written."""
 
 from __future__ import annotations
 
@@ -151,7 +151,7 @@ def test_a_commit_that_gets_the_lock_during_a_checkpoint_is_noticed(source: Sour
 
 
 @pytest.mark.parametrize("end", ["", "-wal", "-shm"])
-def test_no_commit_goes_on_top_of_bytes_that_another_program_has_written(source: Source, end: str):
+def test_commit_is_refused_after_another_program_has_written(source: Source, end: str):
     source.write("INSERT INTO t VALUES (1)")
     with Path(f"{source.path}{end}").open("r+b") as file:
         file.write(b"other")
