@@ -1,1 +1,1 @@
-"""The worker that owns this controller's node: it looks at the cluster, asks the policy what to do, and does it."""
+"""The worker that owns this controller's node. It observes the cluster, consults the policy, and acts on the result."""

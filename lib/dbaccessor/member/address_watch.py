@@ -1,8 +1,9 @@
-"""Follows members to new addresses, and lets only one process speak for each member.
+"""Follows members to new addresses, and ensures that only one process acts as each member.
 
-Each process has a random token, which it shows in every Hello and Answer. A process that another has replaced, or that
-calls while the member answers elsewhere, is *barred*: it gets no raft connection, and stops its node when it learns so.
-Under the charm this module does nothing, because Juju tells every controller the addresses.
+Each process has a random token, which it includes in every Hello and Answer. A process is *barred* if another has
+replaced it, or if it connects while the member is responding elsewhere. A barred process gets no raft connections, and
+stops its node when it finds out. Under the charm this module does nothing, because Juju gives every controller the
+addresses.
 """
 
 from __future__ import annotations
@@ -33,17 +34,17 @@ from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 
-_PAUSE_SECONDS: Final = 0.25
-_FOLLOWS = (
+_POLL_SECONDS: Final = 0.25
+_MOVE_REMEDY = (
     "this member will switch to the new address once that changes; or restart it with the new address in its member"
     " list"
 )
-_ONLY_ONE = "run only one process for each member: stop the unwanted process"
+_DUPLICATE_REMEDY = "run only one process for each member: stop the unwanted process"
 
 
 @dataclass(kw_only=True)
 class AddressWatch:
-    """Follows members that have moved, and bars a second process of a member. Use this on the worker's loop."""
+    """Follows members that have moved, and bars duplicate processes. Use it on the worker's loop."""
 
     roster: Roster
     advertisement: Advertisement
@@ -56,15 +57,16 @@ class AddressWatch:
     def __post_init__(self) -> None:
         self._processes: dict[str, str] = {}  # The process that last ran each member's node.
         self._silent_since: dict[str, float] = {}
-        self._not_followed: dict[str, str] = {}
+        self._move_obstacles: dict[str, str] = {}
         self._barred_by = ""
 
     async def run(self) -> None:
         while True:
-            await ticks.next_tick(_PAUSE_SECONDS)
+            await ticks.next_tick(_POLL_SECONDS)
             await self.round()
 
     async def round(self) -> None:
+        """Bar duplicate processes, publish the sightings, and look for members that have moved."""
         calls = self.peer_news.recent_calls()
         if (conf := self._conf) is None:
             return
@@ -77,37 +79,41 @@ class AddressWatch:
         await self._follow(calls)
 
     def id_in_cluster(self) -> str | None:
-        """Return the other id that the leader has for this address, if this member has not begun to join."""
-        ids = self._ids_here(lambda answer: answer.leading)
+        """Return the leader's id for this address, if it differs from ours and this member has not started to join."""
+        ids = self._ids_at_local_address(lambda answer: answer.leading)
         return ids.pop() if len(ids) == 1 else None
 
     def wrong_id(self) -> Wait | None:
-        """Return a Wait if the cluster has another id for this address. A join would leave a node of the wrong id."""
+        """Return a Wait if the cluster knows this address by another id. Joining would add a node with the wrong id."""
         if (conf := self._conf) is None:
             return None
-        is_led = any(answer.leading for answer in self._answers(conf).values())
-        if not (ids := self._ids_here(lambda answer: answer.leading if is_led else bool(answer.leader))):
+        has_leader = any(answer.leading for answer in self._answers(conf).values())
+        if not (
+            ids := self._ids_at_local_address(lambda answer: answer.leading if has_leader else bool(answer.leader))
+        ):
             return None
-        real = min(ids)
+        real_id = min(ids)
         address = conf.local_address
-        reason = f"the cluster knows {address} as member {real}, not as {conf.controller_id}"
-        return Wait("id", reason, f"if this persists, restart this member with {real}={address} in `members`")
+        reason = f"the cluster knows {address} as member {real_id}, not as {conf.controller_id}"
+        return Wait("id", reason, f"if this persists, restart this member with {real_id}={address} in `members`")
 
-    def _ids_here(self, counts: Callable[[Answer], bool]) -> set[str]:
+    def _ids_at_local_address(self, is_relevant: Callable[[Answer], bool]) -> set[str]:
         conf = self._conf
         if conf is None or not conf.has_rule(Rule.TAKE_ID_FROM_LEADER):
             return set()
         if self.advertisement.identity or self.roster.known.members.held:
             return set()
         answers = self._answers(conf)
-        is_listed = any(seen.controller_id == conf.controller_id for a in answers.values() for seen in a.sightings)
+        is_listed = any(
+            sighting.controller_id == conf.controller_id for a in answers.values() for sighting in a.sightings
+        )
         if is_listed and conf.controller_id != conf.local_address:
-            return set()  # The id was given. This member may have another's address now, or the leader an old list.
-        ids = (_id_at_local_address(conf, answer) for answer in answers.values() if counts(answer))
+            return set()  # The id is explicit. This member may now have another's address, or the leader an old list.
+        ids = (_id_at_local_address(conf, answer) for answer in answers.values() if is_relevant(answer))
         return {i for i in ids if i is not None}
 
     def second_process(self) -> Wait | None:
-        """Return a Wait if this process must not run the node now, because another process is or was this member."""
+        """Return a Wait if this process must not run the node, because another process is or was this member."""
         if (conf := self._conf) is None:
             return None
         me = conf.controller_id
@@ -116,34 +122,38 @@ class AddressWatch:
         self._barred_by = self._barred_by or next((i for i, answer in answers.items() if process in answer.barred), "")
         if self._barred_by:
             reason = f"{conf.noun} {self._barred_by} has accepted another process as {conf.noun} {me}"
-            return Wait("duplicate", reason, f"{_ONLY_ONE}; to keep this one, restart it afterwards")
+            return Wait("duplicate", reason, f"{_DUPLICATE_REMEDY}; to keep this one, restart it afterwards")
         if self.proxy.facts.running:
             return None
-        for witness, seen in _sightings(answers, me):
-            # A process that had this very address has ended, because this one listens there.
-            had_it = conf.listen is None and self.dialer.book.is_same(seen.address, conf.local_address or "")
-            if seen.process != process and not had_it:
+        for reporter, sighting in _sightings(answers, me):
+            # A process that had this very address must have exited, because this one is listening on it.
+            had_same_address = conf.listen is None and self.dialer.book.is_same(
+                sighting.address, conf.local_address or ""
+            )
+            if sighting.process != process and not had_same_address:
                 reason = (
-                    f"{conf.noun} {witness} is in contact with another process running as {conf.noun} {me}, at"
-                    f" {seen.address}"
+                    f"{conf.noun} {reporter} is in contact with another process running as {conf.noun} {me}, at"
+                    f" {sighting.address}"
                 )
-                return Wait("duplicate", reason, _ONLY_ONE)
+                return Wait("duplicate", reason, _DUPLICATE_REMEDY)
         return None
 
     def waits(self) -> tuple[tuple[str, str, str], ...]:
-        """Return (topic, reason, remedy) for each member whose address is the reason why it is not reached."""
+        """Return (topic, reason, remedy) for each member that is unreachable because of its address."""
         if (conf := self._conf) is None:
             return ()
-        found = {
+        problems = {
             i: (problem, "correct the name or the member list; this member will keep retrying")
             for i, problem in self.peers.address_problems().items()
-        } | {i: (reason, _FOLLOWS) for i, reason in self._not_followed.items()}
+        } | {i: (reason, _MOVE_REMEDY) for i, reason in self._move_obstacles.items()}
         return self._loopback_waits(conf) + tuple(
-            (f"address of {i}", f"{conf.noun} {i}: {found[i][0]}", found[i][1]) for i in conf.others if i in found
+            (f"address of {i}", f"{conf.noun} {i}: {problems[i][0]}", problems[i][1])
+            for i in conf.others
+            if i in problems
         )
 
     def _loopback_waits(self, conf: ControllerConf) -> tuple[tuple[str, str, str], ...]:
-        """Return a wait if no other member can reach this running node. One that does not run has a listen problem."""
+        """Return a wait if no peer can reach this running node. A stopped node reports a listen problem instead."""
         problem = listener.loopback_problem(conf, self.proxy.listening, conf.others.values())
         return (("loopback", problem.cause, problem.remedy),) if problem and self.proxy.facts.running else ()
 
@@ -153,80 +163,88 @@ class AddressWatch:
         return conf if conf is not None and conf.has_rule(Rule.FOLLOW_MOVED_MEMBERS) else None
 
     def _answers(self, conf: ControllerConf) -> dict[str, Answer]:
-        listed = conf.others
-        return {i: answer for i, answer in self.peers.answers().items() if i in listed and self._is_ours(answer)}
+        listed_peers = conf.others
+        return {i: answer for i, answer in self.peers.answers().items() if i in listed_peers and self._is_ours(answer)}
 
     def _is_ours(self, answer: Answer) -> bool:
-        is_named_alike = answer.cluster_uuid in ("", self.advertisement.cluster.name)
+        has_same_name = answer.cluster_uuid in ("", self.advertisement.cluster.name)
         is_barred = answer.process in self.dialer.barred
-        return is_named_alike and not is_barred and not self.advertisement.is_foreign(answer)
+        return has_same_name and not is_barred and not self.advertisement.is_foreign(answer)
 
     async def _bar_second_processes(self, answers: Mapping[str, Answer], calls: Mapping[str, Call]) -> None:
-        running = {i: answer.process for i, answer in answers.items() if answer.running and self._counts(answer)}
-        # The member has answered after such a process began to call. So both have existed at the same time. Decide
-        # before any await, because `peers` may then have the time of a newer answer than the one in `answers`.
-        second = [
+        running_processes = {
+            i: answer.process for i, answer in answers.items() if answer.running and self._is_in_own_epoch(answer)
+        }
+        # A process is a duplicate if the member responded after that process first connected, since both then existed
+        # at the same time. Decide before any await, after which `peers` may have the timestamp of a newer response than
+        # the one in `answers`.
+        duplicates = [
             process
             for process, call in calls.items()
             if call.has_node
-            and running.get(call.controller_id, process) != process
+            and running_processes.get(call.controller_id, process) != process
             and call.controller_id not in self.peers.asked_before(call.first_at)
         ]
-        for member in running:
+        for member in running_processes:
             await self._accept(answers[member])
-        for process in second:
+        for process in duplicates:
             await self.advertisement.bar(process)
 
-    def _counts(self, answer: Answer) -> bool:
-        """Return whether the process is of this node's epoch. No other may be the reason to bar a member."""
+    def _is_in_own_epoch(self, answer: Answer) -> bool:
+        """Return whether the process is in this node's epoch. Only such a process may cause another to be barred."""
         identity = self.advertisement.identity
         return bool(answer.process) and identity is not None and answer.epoch == identity.epoch
 
     async def _accept(self, answer: Answer) -> None:
-        if self._counts(answer):
-            before = self._processes.get(answer.controller_id, answer.process)
+        """Record the responding process as the member's current one, and bar its predecessor."""
+        if self._is_in_own_epoch(answer):
+            previous_process = self._processes.get(answer.controller_id, answer.process)
             self._processes[answer.controller_id] = answer.process
-            if before != answer.process:
-                await self.advertisement.bar(before)
+            if previous_process != answer.process:
+                await self.advertisement.bar(previous_process)
 
     def _correct_ids(self, conf: ControllerConf, answers: Mapping[str, Answer]) -> None:
-        """Take the real id of each member that is listed only by its address, and knows itself by that address."""
-        nodes = {known.controller_id for known in self.roster.known.members.known}
-        nodes |= {controller_of(member.name) for member in self.cluster_view().members}
-        for guess, answer in self.peers.occupants().items():
-            real = answer.controller_id
-            is_guess = conf.others.get(guess) == guess and guess not in nodes
-            if not is_guess or real in ("", conf.controller_id, *conf.departed):
+        """Adopt the real id of each member that is listed only by its address, and reports that address as its own."""
+        node_ids = {known.controller_id for known in self.roster.known.members.known}
+        node_ids |= {controller_of(member.name) for member in self.cluster_view().members}
+        for guessed_id, answer in self.peers.occupants().items():
+            real_id = answer.controller_id
+            is_guess = conf.others.get(guessed_id) == guessed_id and guessed_id not in node_ids
+            if not is_guess or real_id in ("", conf.controller_id, *conf.departed):
                 continue
-            is_rival = real in conf.others and not (
-                self._is_ours(answer) and answers.get(real, answer).process == answer.process
+            is_rival = real_id in conf.others and not (
+                self._is_ours(answer) and answers.get(real_id, answer).process == answer.process
             )
-            if self.dialer.book.is_same(answer.address, guess) and not is_rival:
-                log.info("the member at %s is %s %s", guess, conf.noun, real)
-                self.roster.remember_alias(guess, real)
+            if self.dialer.book.is_same(answer.address, guessed_id) and not is_rival:
+                log.info("the member at %s is %s %s", guessed_id, conf.noun, real_id)
+                self.roster.remember_alias(guessed_id, real_id)
                 self.peers.ask_now()
 
     async def _follow(self, calls: Mapping[str, Call]) -> None:
-        """Look for each silent member where it has called from, where others reach it, and where the file lists it."""
+        """Look for each silent member at the addresses from its own calls, from other members, and from the file."""
         if (conf := self._conf) is None:
             return
         now = time.monotonic()
         answers = self._answers(conf)
-        places = []
+        candidates = []
         self._silent_since = {i: self._silent_since.get(i, now) for i in self.peers.silent() & conf.others.keys()}
         for member in self._silent_since:
             addresses = {call.address for call in calls.values() if call.controller_id == member}
-            addresses |= {seen.address for _, seen in _sightings(answers, member)} | {self.roster.listed[member]}
-            places += [(member, a) for a in addresses if not self.dialer.book.is_same(a, conf.others[member])]
-        asked = await asyncio.gather(*(self._ask(*place) for place in places))
-        found = {member: (a, answer) for (member, a), answer in zip(places, asked, strict=True) if answer is not None}
-        self._not_followed = {}
-        if not found or conf is not self.roster.conf:
+            addresses |= {sighting.address for _, sighting in _sightings(answers, member)} | {
+                self.roster.listed[member]
+            }
+            candidates += [(member, a) for a in addresses if not self.dialer.book.is_same(a, conf.others[member])]
+        responses = await asyncio.gather(*(self._ask(*candidate) for candidate in candidates))
+        moved_members = {
+            member: (a, answer) for (member, a), answer in zip(candidates, responses, strict=True) if answer is not None
+        }
+        self._move_obstacles = {}
+        if not moved_members or conf is not self.roster.conf:
             return
-        evidence = self._evidence(conf, found)
+        evidence = self._collect_evidence(conf, moved_members)
         hold_seconds = self.dialer.timing.hold_seconds
-        for member in found.keys() & self.peers.silent():
-            address, answer = found[member]
+        for member in moved_members.keys() & self.peers.silent():
+            address, answer = moved_members[member]
             obstacle = moves.obstacle(member, evidence, is_long_silent=now - self._silent_since[member] >= hold_seconds)
             if obstacle is None or answer.process == self._processes.get(member):
                 log.info("%s %s has moved from %s to %s", conf.noun, member, conf.others[member], address)
@@ -234,7 +252,7 @@ class AddressWatch:
                 self.roster.remember_move(member, address)
                 self.peers.ask_now()
             else:
-                self._not_followed[member] = f"it responds at the new address {address}, but {obstacle}"
+                self._move_obstacles[member] = f"it responds at the new address {address}, but {obstacle}"
 
     async def _ask(self, member: str, address: str) -> Answer | None:
         try:
@@ -243,8 +261,10 @@ class AddressWatch:
             return None
         return answer if answer.controller_id == member and self._is_ours(answer) else None
 
-    def _evidence(self, conf: ControllerConf, found: Mapping[str, tuple[str, Answer]]) -> moves.Evidence:
-        answers = self._answers(conf) | {member: answer for member, (_, answer) in found.items()}
+    def _collect_evidence(
+        self, conf: ControllerConf, moved_members: Mapping[str, tuple[str, Answer]]
+    ) -> moves.Evidence:
+        answers = self._answers(conf) | {member: answer for member, (_, answer) in moved_members.items()}
         voters = {known.controller_id for known in self.roster.known.members.known if known.role == "voter"}
         voters |= {controller_of(member.name) for member in self.cluster_view().members if member.role is Role.VOTER}
         return moves.Evidence(
@@ -252,26 +272,32 @@ class AddressWatch:
             witnesses={i for i, answer in answers.items() if answer.process},
             ended=self.peers.ended(),
             reached_by={
-                member: [witness for witness, seen in _sightings(answers, member) if seen.process != answer.process]
-                for member, (_, answer) in found.items()
+                member: [
+                    reporter for reporter, sighting in _sightings(answers, member) if sighting.process != answer.process
+                ]
+                for member, (_, answer) in moved_members.items()
             },
         )
 
 
 def _id_at_local_address(conf: ControllerConf, answer: Answer) -> str | None:
-    """Return the other id that the answering member has for this one's address, None if it has none."""
+    """Return the responding member's id for this member's address if it differs from ours, or else None."""
     me = conf.controller_id
     address = conf.local_address or ""
     book = AddressBook(conf.dqlite_port)
-    nodes = {controller_of(member.name) for member in answer.members}
-    for seen in answer.sightings:
-        is_guess = seen.controller_id == seen.address and seen.controller_id not in nodes
-        if book.is_same(seen.address, address) and seen.controller_id != me and not is_guess:
-            return seen.controller_id
+    node_ids = {controller_of(member.name) for member in answer.members}
+    for sighting in answer.sightings:
+        is_guess = sighting.controller_id == sighting.address and sighting.controller_id not in node_ids
+        if book.is_same(sighting.address, address) and sighting.controller_id != me and not is_guess:
+            return sighting.controller_id
     return None
 
 
 def _sightings(answers: Mapping[str, Answer], member: str) -> Iterator[tuple[str, Sighting]]:
-    """Yield each controller that reaches `member` now, and what it says about it."""
-    for witness, answer in answers.items():
-        yield from ((witness, seen) for seen in answer.sightings if seen.controller_id == member and seen.process)
+    """Yield each controller that is currently in contact with `member`, and its sighting of that member."""
+    for reporter, answer in answers.items():
+        yield from (
+            (reporter, sighting)
+            for sighting in answer.sightings
+            if sighting.controller_id == member and sighting.process
+        )

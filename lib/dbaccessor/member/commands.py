@@ -1,8 +1,8 @@
-"""Carries out commands from outside: stop, leave for good, be the only member, hand leadership over, restart.
+"""Runs external commands: stop, leave permanently, rebuild as the only member, transfer leadership, and restart.
 
-Commands come at any moment from the service manager, the charm, an operator, or the watch on the write-ahead log.
-They stop or change the node under the lock `acting`, which each step of the worker needs too. While `leaving` or
-`stopping` is set, the worker decides nothing.
+Commands can arrive at any time from the service manager, the charm, an operator, or the write-ahead log watcher. They
+stop or change the node under the `acting` lock, which each worker step also holds. The worker makes no decisions while
+`leaving` or `stopping` is set.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ _FINISH_SECONDS = 30.0
 
 @dataclass(kw_only=True)
 class Commands:
-    """Carries out one command at a time. Use this on the worker's loop. `wake` makes the worker decide at once."""
+    """Runs one command at a time. Use it on the worker's loop. Setting `wake` triggers the worker's next step."""
 
     store: Store
     roster: Roster
@@ -74,37 +74,37 @@ class Commands:
 
     def __post_init__(self) -> None:
         self.acting = asyncio.Lock()
-        # The error after which only a new process can continue, else None. A command sets it, and the worker raises it.
+        # An error that only a new process can recover from, or None. A command sets it, and the worker raises it.
         self.failure: RuntimeError | None = None
 
     async def stop(self, absence: Absence = "stop") -> None:
-        """Let open transactions finish, hand leadership and vote to other members, and stop the node.
+        """Let open transactions finish, hand over leadership and this node's vote, and stop the node.
 
         The caller then cancels `Worker.run`.
         """
         self.departure.stopping = True
-        # Read the role first: the leader may replace a retiring voter before the announcement has ended.
+        # Read the role first, because the leader may replace a retiring voter before the announcement finishes.
         was_voter = self.monitor.cluster_view().local_role == "voter"
         if self.node.running:
-            self.monitor.publish()  # Until this node is `retiring`, the others would take its answers for its return.
+            self.monitor.publish()  # Until it is marked `retiring`, a response would look like this node's return.
             await self.peers.announce(absence)
-        async with self.acting, AsyncExitStack() as draining:
+        async with self.acting, AsyncExitStack() as drain_stack:
             self.status_record.set_state("stopped", "it was asked to stop")
             if self.node.running:
-                await self.node.poll()  # Another member that stops may just have made this one the leader.
+                await self.node.poll()  # Another stopping member may have just made this one the leader.
             if self.monitor.cluster_view().leading:
-                await draining.enter_async_context(self.drain.drained())
+                await drain_stack.enter_async_context(self.drain.drained())
             elif self.monitor.cluster_view().leader:
                 await self.drain.finish_own_transactions()
             self.databases.close()
             cluster_view = self.monitor.cluster_view()
-            voter = was_voter or cluster_view.local_role == "voter"
-            if voter and cluster_view.leader and len(cluster_view.members) > 1:
-                await self._hand_over(cluster_view, draining)
+            is_voter = was_voter or cluster_view.local_role == "voter"
+            if is_voter and cluster_view.leader and len(cluster_view.members) > 1:
+                await self._hand_over(cluster_view, drain_stack)
             self.raft_dialer.stop()  # Retries of failed connections would delay the node's stop.
-            ran = self.node.running
+            was_running = self.node.running
             await self.node.stop()
-            if ran:
+            if was_running:
                 # Record where the closed segments of the log end, so that the next start notices a missing segment.
                 self.roster.known.save(closed=disk_log.closed_until(self.store.data_dir))
             self.monitor.publish()
@@ -115,11 +115,11 @@ class Commands:
         await self.node.finish(_FINISH_SECONDS)
 
     async def leave(self) -> Outcome:
-        """Ask the leader to remove this node for good. Idempotent. After a failure, the outcome says why."""
+        """Ask the leader to remove this node permanently. Idempotent. On failure, the outcome gives the reason."""
         identity = self.monitor.identity
         local = self.node.local
         if identity is not None and identity.state == "left":
-            return self._have_left(identity, Outcome(True, "already left the cluster"))
+            return self._record_left(identity, Outcome(True, "already left the cluster"))
         if identity is None or local is None:
             return Outcome(False, "this node is not a member, or is not running")
         if len(self.monitor.cluster_view().members) < 2:
@@ -133,24 +133,24 @@ class Commands:
             async with self.acting:
                 identity = self.monitor.identity
                 if outcome.done and identity is not None:
-                    outcome = self._have_left(msgspec.structs.replace(identity, state="left"), outcome)
+                    outcome = self._record_left(msgspec.structs.replace(identity, state="left"), outcome)
                     await self.executor.stop_node()
         except TimeoutError:
             outcome = Outcome(False, f"no leader removed this node within {_LEAVE_SECONDS:g} s")
         except (errors.DbAccessorError, OSError) as error:
             outcome = Outcome(False, f"{type(error).__name__}: {error}")
         except RuntimeError as error:
-            self.failure = error  # The node has left, and `outcome` says so. But it did not stop, so the process ends.
+            self.failure = error  # The node has left, as `outcome` reports, but did not stop, so the process exits.
         finally:
             self.departure.leaving = False
         log.info("leaving: %s", outcome.reason)
         return outcome
 
-    def _have_left(self, left: Identity, outcome: Outcome) -> Outcome:
+    def _record_left(self, identity: Identity, outcome: Outcome) -> Outcome:
         """Record that this node has left, and return `outcome`. If the record cannot be saved, return a failure."""
-        self.monitor.become(left)
+        self.monitor.become(identity)
         try:
-            self.store.save_identity(left)
+            self.store.save_identity(identity)
         except OSError as error:
             return Outcome(
                 False,
@@ -160,18 +160,18 @@ class Commands:
         return outcome
 
     async def rebuild(self, force: bool) -> Outcome:
-        """Make this node the only member, because an operator asks for it. The others join again."""
+        """Make this node the only member at an operator's request. The others then rejoin."""
         async with self.acting:
             cluster_view = await self.monitor.poll()
             problem, remedy = self.monitor.connection_problem()
             if problem and not force:
-                # A local connection problem can make running controllers seem down. So always require force here.
-                told = remedies.of(self.roster.conf)
+                # A local connection problem can make running controllers appear to be down, so always require force.
+                advice = remedies.of(self.roster.conf)
                 outcome = Outcome(
                     False,
-                    f"the others may still be running, and only this {told.noun} cannot reach them: {problem}"
+                    f"the others may still be running, and only this {advice.noun} cannot reach them: {problem}"
                     f" ({remedy}); fix that first. If you are sure that the others are shut down, repeat the command"
-                    f" with {told.force} instead",
+                    f" with {advice.force} instead",
                 )
             else:
                 voters = frozenset(m.name for m in cluster_view.members if m.role == Role.VOTER)
@@ -184,37 +184,37 @@ class Commands:
         self.wake.set()
         return outcome
 
-    async def _become_single_member(self, planned: Reconfigure, connection_problem: str) -> Outcome:
-        before = self.monitor.identity
-        left_behind = ", ".join(natural_order.sort(planned.dropping)) or "none"
-        done = f"this node is now the only member; left behind: {left_behind}"
-        if planned.gives_up:
-            done += f"; {planned.gives_up}"
+    async def _become_single_member(self, action: Reconfigure, connection_problem: str) -> Outcome:
+        old_identity = self.monitor.identity
+        dropped_names = ", ".join(natural_order.sort(action.dropping)) or "none"
+        summary = f"this node is now the only member; left behind: {dropped_names}"
+        if action.gives_up:
+            summary += f"; {action.gives_up}"
         if connection_problem:
             noun = remedies.of(self.roster.conf).noun
-            done += (
+            summary += (
                 f"; they may still have been running, and only this {noun} could not reach them: {connection_problem}"
             )
         try:
-            await self.executor.become_single_member(planned)
+            await self.executor.become_single_member(action)
         except RuntimeError as error:
             self.failure = error
             return Outcome(False, f"{error}; this process will exit, and the next one will continue")
         except (errors.DbAccessorError, OSError) as error:
             problem = f"{type(error).__name__}: {error}"
-            current = self.monitor.identity
-            if before is None or current is None or current.epoch == before.epoch:
+            new_identity = self.monitor.identity
+            if old_identity is None or new_identity is None or new_identity.epoch == old_identity.epoch:
                 return Outcome(False, problem)
-            # Report success despite the error: the new epoch is saved for good, and the worker will start the node.
+            # Report success despite the error: the new epoch is saved permanently, and the worker will start the node.
             return Outcome(
-                True, f"{done} (epoch {current.epoch}), but it is not running yet: {problem}; see its status"
+                True, f"{summary} (epoch {new_identity.epoch}), but it is not running yet: {problem}; see its status"
             )
-        return Outcome(True, done)
+        return Outcome(True, summary)
 
     async def switch_over(self, target: str | None = None) -> Outcome:
-        """Hand leadership to another voter. The outcome names the new leader, or says why there is none.
+        """Transfer leadership to another voter. The outcome names the new leader, or explains the failure.
 
-        `target` is a controller's id or its unit. Without it, this node must be the leader.
+        `target` is a controller id or a unit name. If it is omitted, this node must be the leader.
         """
         try:
             if target is not None:
@@ -236,10 +236,10 @@ class Commands:
             return Outcome(False, "the cluster has no leader: see `hactl status`")
         if successor is not None and successor.name == view.leader:
             return Outcome(True, f"{successor.name} is already the leader")
-        healthy = view.alive - view.ailing.keys()
-        fit = {i: m for i, m in members.items() if m.role is Role.VOTER and m.dqlite_id in healthy}
-        if successor is None or successor not in fit.values():
-            choices = ", ".join(units.get(i, i) for i in natural_order.sort(fit))
+        healthy_ids = view.alive - view.ailing.keys()
+        candidates = {i: m for i, m in members.items() if m.role is Role.VOTER and m.dqlite_id in healthy_ids}
+        if successor is None or successor not in candidates.values():
+            choices = ", ".join(units.get(i, i) for i in natural_order.sort(candidates))
             return Outcome(False, f"{target} is not a healthy voter of this cluster; choose one of {choices}")
         async with self.drain.drained() if view.leading else drain.drained_leader(self.dialer, view.leader):
             deadline = asyncio.get_running_loop().time() + _TIMEOUT_SECONDS
@@ -249,9 +249,9 @@ class Commands:
         return Outcome(True, f"{successor.name} is now the leader")
 
     async def transfer_leadership(self, *, is_urgent: bool = False) -> str | None:
-        """Hand leadership over. Unless that is urgent, let the open transactions finish first.
+        """Transfer leadership, after letting open transactions finish unless `is_urgent` is set.
 
-        Return the new leader, None if none could keep it. Raises DbAccessorError or OSError.
+        Return the new leader, or None if no voter could keep the leadership. Raises DbAccessorError or OSError.
         """
         identity = self.monitor.identity
         local = self.node.local
@@ -267,7 +267,7 @@ class Commands:
             return await hand_leadership_over(identity, local, self.monitor.cluster_view())
 
     async def restart_node(self) -> None:
-        """Stop the node, so that the worker starts it again. Raises NotReady if the worker would not start it."""
+        """Stop the node so that the worker restarts it. Raises NotReady if the worker would not restart it."""
         async with self.acting:
             # Do nothing during a stop or a leave: the worker would not start the node again, and a leaving node must
             # run until the leader has removed it.
@@ -280,21 +280,21 @@ class Commands:
             await self.executor.stop_node()
         self.wake.set()
 
-    async def _hand_over(self, cluster_view: ClusterView, draining: AsyncExitStack) -> None:
-        """Hand over leadership, then the vote. After the first step, the other members can already write again."""
+    async def _hand_over(self, cluster_view: ClusterView, drain_stack: AsyncExitStack) -> None:
+        """Hand over leadership, then the vote. The other members can write again as soon as the first step is done."""
         identity = self.monitor.identity
         local = self.node.local
         self.monitor.publish()
-        began = time.monotonic()
+        started_at = time.monotonic()
         if cluster_view.leading and identity is not None and local is not None:
             try:
                 await hand_leadership_over(identity, local, cluster_view)
             except (errors.DbAccessorError, OSError) as error:
-                log.info("leadership could not be handed over: %s", error)  # Usual when all members stop together.
-        await draining.aclose()
-        result = await self._await_replacement(began + self.dialer.timing.handover_seconds)
+                log.info("leadership could not be handed over: %s", error)  # Normal when all members stop together.
+        await drain_stack.aclose()
+        result = await self._await_replacement(started_at + self.dialer.timing.handover_seconds)
         log.info("handover: %s", result)
-        self.status_record.handed_over(Handover(result, round(time.monotonic() - began, 3)))
+        self.status_record.handed_over(Handover(result, round(time.monotonic() - started_at, 3)))
 
     async def _await_replacement(self, deadline: float) -> str:
         """Wait until the leader has given this retiring node's vote to another member. Return a Handover's result."""
@@ -310,24 +310,24 @@ class Commands:
 
 
 def _can_be_replaced(view: ClusterView) -> bool:
-    """Return whether enough healthy members stay to be the voters, and whether their leader promotes on request."""
+    """Return whether enough healthy members remain to be the voters, and their leader promotes on request."""
     answers = (view.running.get(member.dqlite_id) for member in view.members)
-    staying = [answer for answer in answers if answer is not None and not (answer.retiring or answer.ailing)]
-    earlier_version = view.leader_answer is not None and view.leader_answer.roles is None
-    return len(staying) >= quorum.VOTERS and quorum.has_quorum(view.members, view.alive) and not earlier_version
+    remaining = [answer for answer in answers if answer is not None and not (answer.retiring or answer.ailing)]
+    is_older_version = view.leader_answer is not None and view.leader_answer.roles is None
+    return len(remaining) >= quorum.VOTERS and quorum.has_quorum(view.members, view.alive) and not is_older_version
 
 
 async def request_removal(
     dialer: Dialer, cluster_view: Callable[[], ClusterView], identity: Identity, local: LocalNode, own_drain: Drain
 ) -> Outcome:
-    """Ask the leader again and again, until this node is removed, or until no other member is left.
+    """Keep asking the leader until this node is removed or no other member is left.
 
-    The node votes until then, so the cluster keeps its quorum. Raises TimeoutError, DbAccessorError or OSError.
+    The node keeps voting until then, so the cluster keeps its quorum. Raises TimeoutError, DbAccessorError or OSError.
     """
     request = MembershipRequest(
         operation="leave", controller_id=identity.controller_id, dqlite_id=identity.dqlite_id, name=identity.name
     )
-    timeout_seconds = 0.0
+    max_delay_seconds = 0.0
     async with asyncio.timeout(_LEAVE_SECONDS):
         while True:
             view = cluster_view()
@@ -338,15 +338,15 @@ async def request_removal(
             probe = await local.probe(_PAUSE_SECONDS * 3)
             leader = (probe.leader if probe is not None else "") or view.leader
             if leader == identity.name:
-                # The next leader may be leaving too, and hand leadership back to this node. So from the second time on,
-                # this node first keeps leadership for a random time. Meanwhile it can remove the other node.
-                await asyncio.sleep(random.uniform(0, timeout_seconds))
-                timeout_seconds = _TIMEOUT_SECONDS
+                # The next leader may be leaving too, and hand leadership back to this node. After the first attempt,
+                # this node therefore keeps leadership for a random time, during which it can remove the other node.
+                await asyncio.sleep(random.uniform(0, max_delay_seconds))
+                max_delay_seconds = _TIMEOUT_SECONDS
                 try:
                     async with own_drain.drained():
                         await hand_leadership_over(identity, local, cluster_view())
                 except (errors.DbAccessorError, OSError) as error:
-                    log.info("leadership was not handed over: %s", error)  # It may have moved already, so go on.
+                    log.info("leadership was not handed over: %s", error)  # It may have moved already, so continue.
             elif leader:
                 try:
                     outcome = await dialer.membership(leader, request, _LEAVE_SECONDS)
@@ -359,10 +359,10 @@ async def request_removal(
 
 
 async def hand_leadership_over(identity: Identity, local: LocalNode, cluster_view: ClusterView) -> str | None:
-    """Transfer leadership to a voter that answers, and return its name or None. Raises DbAccessorError or OSError.
+    """Transfer leadership to a responding voter, and return its name or None. Raises DbAccessorError or OSError.
 
-    Prefer a healthy voter that stays. Among equals the choice is random: otherwise two nodes that leave at the same
-    time could hand leadership to each other forever.
+    Prefer a healthy voter that is not retiring. Ties are broken at random, because two nodes that leave at the same
+    time could otherwise hand leadership back and forth forever.
     """
     with closing(await local.connect(1.0)) as connection:
         successors = [
@@ -371,9 +371,11 @@ async def hand_leadership_over(identity: Identity, local: LocalNode, cluster_vie
         successors = [m for m in successors if m.dqlite_id in cluster_view.alive]
         if not successors:
             return None
-        fit = [m for m in successors if m.dqlite_id not in cluster_view.ailing]
+        healthy_voters = [m for m in successors if m.dqlite_id not in cluster_view.ailing]
         successor = random.choice(
-            [m for m in fit if not cluster_view.running[m.dqlite_id].retiring] or fit or successors
+            [m for m in healthy_voters if not cluster_view.running[m.dqlite_id].retiring]
+            or healthy_voters
+            or successors
         )
         log.info("transferring leadership to %s", successor.name)
         await connection.transfer(successor.dqlite_id)

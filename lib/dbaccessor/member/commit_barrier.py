@@ -1,8 +1,8 @@
 """Makes a leader prove that the cluster does not need this node, before this node gives up its data or its id.
 
-A node's claim that it leads proves nothing: a leader that was paused and replaced says so too, with an old log. A
-commit does. If it succeeds while this node is stopped, the leader has every committed entry, and so has a majority of
-the voters without this node.
+A node's claim to be the leader proves nothing: a leader that was paused and replaced makes the same claim with an old
+log. A commit is proof. If it succeeds while this node is stopped, the leader has every committed entry, and so does a
+majority of the voters that excludes this node.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ class CommitBarrier:
     data_dir: Path
 
     async def require(self, leader: str) -> None:
-        """Raise NotReady unless the node `leader` commits a write now, or an operator has expelled this controller."""
+        """Raise NotReady unless `leader` commits a write now, or an operator has expelled this controller."""
         answer = next((a for a in self.peers.answers().values() if a.name == leader), None)
         if answer is None:
             raise errors.NotReady(f"this node is keeping its data because {leader} is not responding")
-        # Call as a client of the leader's epoch, because this node's own identity may be missing or wrong.
+        # Connect as a client in the leader's epoch, because this node's own identity may be missing or wrong.
         client = dataclasses.replace(self.dialer, caller=Caller(answer.cluster_uuid, answer.epoch))
         try:
             await require(Connector(client), leader, self.dialer.timing.hold_seconds)
@@ -53,7 +53,7 @@ class CommitBarrier:
                 raise
 
     async def log_problem(self, identity: Identity) -> str | None:
-        """Return why the node must not start with its log, or None. Raises NotReady or DialError if it cannot tell."""
+        """Return why the node must not start with its log, or None. Raises NotReady or DialError if unsure."""
         leader = self.cluster_view().leader_answer
         directory = self.data_dir
         if leader is not None and (address := self.dialer.book.addresses.get(leader.controller_id)) is not None:
@@ -63,21 +63,23 @@ class CommitBarrier:
 
             if not await log_comparison.contradiction(directory, identity.name, ask):
                 return None
-            # A leader that was replaced has an old log. After the commit its log is current, so compare once more.
+            # A deposed leader has an old log. The commit proves that this leader's log is current, so compare again.
             await self.require(leader.name)
             return await log_comparison.contradiction(directory, identity.name, ask)
         hold_seconds = self.dialer.timing.hold_seconds
         peers = self.peers.peers(ClusterIdentity(identity.cluster_uuid))
-        unclear = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]
-        if unclear and await asyncio.to_thread(membership.voters, directory) == (identity.name,):
-            # The node's log lists it as the only voter, so it would lead at once. But if its disk was rolled back, the
-            # cluster may have other voters by now, and they may have a leader.
-            raise errors.NotReady(f"this node can lead alone, but member {', '.join(unclear)} has not responded yet")
+        pending_ids = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]
+        if pending_ids and await asyncio.to_thread(membership.voters, directory) == (identity.name,):
+            # The node's log lists it as the only voter, so it would become the leader immediately. But if its disk was
+            # rolled back, the cluster may have other voters by now, and they may have a leader.
+            raise errors.NotReady(
+                f"this node can lead alone, but member {', '.join(pending_ids)} has not responded yet"
+            )
         return None
 
 
 async def require(connector: Connector, leader: str, limit_seconds: float) -> None:
-    """Let the node `leader` commit a write that changes no row. Call this only while the local node is stopped.
+    """Make `leader` commit a write that changes no rows. Call this only while the local node is stopped.
 
     Raises NotReady unless the write was committed in time.
     """
@@ -86,7 +88,7 @@ async def require(connector: Connector, leader: str, limit_seconds: float) -> No
     async def commit() -> None:
         async with await connector.to_member(leader, deadline=deadline) as connection:
             await connection.open_database(CONTROLLER, deadline_seconds=retry.left(deadline))
-            # SQLite writes the header's page even if the field has this value already.
+            # SQLite writes the header page even if the field already has this value.
             await connection.set_application_id(0, deadline_seconds=retry.left(deadline))
 
     try:

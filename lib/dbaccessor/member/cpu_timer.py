@@ -1,8 +1,8 @@
-"""A timer that ends this process after an amount of CPU time, without running any Python.
+"""A timer that kills this process after a given amount of CPU time, without running any Python code.
 
-The kernel counts the time of all threads, and none while the process is stopped. The C library then calls `_exit` on a
-thread of its own. A fatal signal would not do, because the first process of a container ignores it. Unlike those of
-`setitimer`, these timers do not survive an `exec`.
+The kernel counts the CPU time of all threads, and none while the process is stopped. On expiry, the C library calls
+`_exit` on its own thread. A fatal signal would not work, because a container's first process ignores it. Unlike
+`setitimer` timers, these do not survive an `exec`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _SIGEV_SIGNAL: Final = 0
 _SIGEV_THREAD: Final = 2
 _STDERR: Final = 2
 _STACKS_SIGNAL: Final = signal.SIGRTMAX - 1
-# The CPU time between the stacks, the message and the exit. The exit does not wait for a blocked stderr.
+# The CPU time between the stack dump, the message and the exit. The exit does not wait for a blocked stderr.
 _STEP_SECONDS: Final = 0.25
 
 
@@ -40,7 +40,7 @@ class CpuTimer:
 
     On expiry, writes the stacks of all threads and `message` to stderr, and exits with status 1.
 
-    Keep this object for as long as the process runs. The constructor raises OSError.
+    Keep a reference to this object for the life of the process. The constructor raises OSError.
     """
 
     def __init__(self, message: str) -> None:
@@ -48,14 +48,14 @@ class CpuTimer:
         self._format = ctypes.create_string_buffer(message.replace("%", "%%").encode())
         events = (
             _Event(signal=_STACKS_SIGNAL, how=_SIGEV_SIGNAL),
-            self._calling("warnx", ctypes.addressof(self._format)),
-            self._calling("_exit", 1),
+            self._make_call_event("warnx", ctypes.addressof(self._format)),
+            self._make_call_event("_exit", 1),
         )
         self._timers = [self._create(event) for event in events]
         faulthandler.register(_STACKS_SIGNAL, _STDERR)
 
     def start(self, cpu_seconds: float) -> None:
-        """Expire after this much more CPU time, instead of at any earlier setting."""
+        """Set the timer to expire after this much more CPU time, replacing any earlier setting."""
         for step, timer in enumerate(self._timers):
             self._set(timer, cpu_seconds + step * _STEP_SECONDS)
 
@@ -63,7 +63,7 @@ class CpuTimer:
         for timer in self._timers:
             self._set(timer, 0)
 
-    def _calling(self, function: str, argument: int) -> _Event:
+    def _make_call_event(self, function: str, argument: int) -> _Event:
         return _Event(argument=argument, how=_SIGEV_THREAD, function=ctypes.cast(self._libc[function], c_void_p))
 
     def _create(self, event: _Event) -> c_void_p:
@@ -73,5 +73,5 @@ class CpuTimer:
         return timer
 
     def _set(self, timer: c_void_p, seconds: float) -> None:
-        once = (c_long * 4)(0, 0, int(seconds), int(seconds % 1 * 1e9))  # A `struct itimerspec` without an interval.
-        self._libc.timer_settime(timer, 0, once, None)
+        spec = (c_long * 4)(0, 0, int(seconds), int(seconds % 1 * 1e9))  # A `struct itimerspec` without an interval.
+        self._libc.timer_settime(timer, 0, spec, None)

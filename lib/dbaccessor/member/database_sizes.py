@@ -1,7 +1,7 @@
 """Measures how full each database is, for the metrics and the status.
 
-Only the leader can open a database, so only the leader measures. It tells the other members which databases are nearly
-full, and which have many free pages. So every member can warn, and the warning outlasts a change of leader.
+Only the leader can open a database, so only the leader measures. It reports to the other members which databases are
+nearly full and which have many free pages, so that every member can warn, and the warning survives a change of leader.
 """
 
 from __future__ import annotations
@@ -31,18 +31,18 @@ log = logging.getLogger(__name__)
 _TICK_SECONDS: Final = 2.0
 ROUND_SECONDS: Final = 10.0
 _QUERY_SECONDS: Final = 2.0
-# Each measurement needs a new connection, and a controller may have a thousand databases. So a round measures only the
-# fullest ones, and the next few of the others.
+# Each measurement needs a new connection, and a controller may have a thousand databases, so a round measures only the
+# fullest ones and the next few of the rest.
 _FULLEST_PER_ROUND: Final = 4
 _OTHERS_PER_ROUND: Final = 12
-# Both lists are part of every answer to another member, so they have to stay short.
+# Both lists are included in every response to another member, so they must stay short.
 MAX_NEARLY_FULL: Final = 8
 _MAX_WITH_FREE_PAGES: Final = 4
 _MIN_LISTED_FREE_BYTES: Final = 1 << 20
 
-_NAMES: Final = "SELECT namespace FROM namespace_list"
+_LIST_DATABASES: Final = "SELECT namespace FROM namespace_list"
 # Free pages do not count towards the limit, because SQLite reuses them before the database grows.
-_SIZE: Final = (
+_SELECT_SIZE: Final = (
     "SELECT (page_count - freelist_count) * page_size, freelist_count * page_size"
     " FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
 )
@@ -50,10 +50,10 @@ _SIZE: Final = (
 
 @dataclass(kw_only=True)
 class DatabaseSizes:
-    """Keeps the latest known sizes. `commit_index` returns None if the library does not tell it.
+    """Tracks the latest known sizes. `commit_index` returns None if the library does not report it.
 
-    `known` has every measured database on the leader, and only those of the two lists on another member.
-    `nearly_full` has the fullest first, and `free_pages` the one with the most free pages.
+    On the leader, `known` contains every measured database; on other members, only those in the two lists.
+    `nearly_full` is sorted by fullness and `free_pages` by free space, both in descending order.
     """
 
     connector: Connector
@@ -68,32 +68,32 @@ class DatabaseSizes:
         self._measured_at: dict[str, int | None] = {}
 
     async def measure(self, name: str, *, deadline_seconds: float = _QUERY_SECONDS) -> DatabaseSize:
-        """Ask the leader for the present size of a database that exists. Raises DbAccessorError."""
-        size_bytes, free_bytes = (await self._query(name, _SIZE, deadline_seconds)).one()
+        """Ask the leader for the current size of an existing database. Raises DbAccessorError."""
+        size_bytes, free_bytes = (await self._query(name, _SELECT_SIZE, deadline_seconds)).one()
         return DatabaseSize(name, size_bytes, self._limits().get(name, size_limits.MAX_DATABASE_BYTES), free_bytes)
 
     async def run(self) -> None:
         loop = asyncio.get_running_loop()
-        due = -math.inf
+        next_round_at = -math.inf
         while True:
             await ticks.next_tick(_TICK_SECONDS)
             view = self.cluster_view()
             if view.leader_answer is not None:
                 self._measured_at.clear()
-                told = (*view.leader_answer.nearly_full, *view.leader_answer.free_pages)
-                self._keep({size.name: size for size in told})
-            elif view.leading and loop.time() >= due:
-                due = ticks.following(loop.time(), ROUND_SECONDS)
+                reported_sizes = (*view.leader_answer.nearly_full, *view.leader_answer.free_pages)
+                self._update_sizes({size.name: size for size in reported_sizes})
+            elif view.leading and loop.time() >= next_round_at:
+                next_round_at = ticks.following(loop.time(), ROUND_SECONDS)
                 await self.measure_round()
 
     async def measure_round(self) -> None:
-        """Measure the databases whose turn it is. Send no query if nothing was committed since all were measured."""
+        """Measure the next batch of databases. Send no query if nothing was committed since all were measured."""
         index = self.commit_index()
         sizes = dict(self.known)
         if index is None or set(self._measured_at.values()) != {index}:
             await self._list_databases()
             for name in self._choose(index):
-                # A database that cannot be read goes to the end of the line too, so that it does not delay the others.
+                # An unreadable database also moves to the back of the queue, so that it does not delay the others.
                 del self._measured_at[name]
                 self._measured_at[name] = None
                 try:
@@ -102,7 +102,7 @@ class DatabaseSizes:
                 except errors.DbAccessorError as error:
                     log.debug("cannot measure the size of database %s: %s", name, error)
         limits = self._limits()  # A limit can change without a commit.
-        self._keep(
+        self._update_sizes(
             {
                 name: msgspec.structs.replace(size, limit_bytes=limits.get(name, size_limits.MAX_DATABASE_BYTES))
                 for name, size in sizes.items()
@@ -111,9 +111,9 @@ class DatabaseSizes:
         )
 
     async def _list_databases(self) -> None:
-        """Put new databases at the front of the line, and forget deleted ones. After an error, keep the known ones."""
+        """Put new databases at the front of the queue, and forget deleted ones. On error, keep the known ones."""
         try:
-            rows = await self._query(CONTROLLER, _NAMES, _QUERY_SECONDS)
+            rows = await self._query(CONTROLLER, _LIST_DATABASES, _QUERY_SECONDS)
             names = {CONTROLLER, *(str(row[0]) for row in rows.rows)}
         except errors.DbAccessorError as error:
             log.debug("cannot list the databases: %s", error)
@@ -124,14 +124,16 @@ class DatabaseSizes:
     def _choose(self, index: int | None) -> list[str]:
         """Return the databases for this round, among those that may have changed."""
         outdated = [name for name, measured_at in self._measured_at.items() if index is None or measured_at != index]
-        by_fullness = sorted((self.known[name] for name in outdated if name in self.known), key=_share, reverse=True)
+        by_fullness = sorted(
+            (self.known[name] for name in outdated if name in self.known), key=_fraction_used, reverse=True
+        )
         fullest = [size.name for size in by_fullness[:_FULLEST_PER_ROUND]]
         others = [name for name in outdated if name not in fullest]
         return fullest + others[:_OTHERS_PER_ROUND]
 
-    def _keep(self, sizes: dict[str, DatabaseSize]) -> None:
+    def _update_sizes(self, sizes: dict[str, DatabaseSize]) -> None:
         self.known = sizes
-        nearly_full = sorted((size for size in sizes.values() if size.is_nearly_full), key=_share, reverse=True)
+        nearly_full = sorted((size for size in sizes.values() if size.is_nearly_full), key=_fraction_used, reverse=True)
         self.nearly_full = tuple(nearly_full[:MAX_NEARLY_FULL])
         most_free = sorted(sizes.values(), key=lambda size: size.free_bytes, reverse=True)[:_MAX_WITH_FREE_PAGES]
         self.free_pages = tuple(size for size in most_free if size.free_bytes >= _MIN_LISTED_FREE_BYTES)
@@ -144,12 +146,12 @@ class DatabaseSizes:
         return {grant.database: grant.max_mib << 20 for grant in keyring.grants()}
 
     async def _query(self, database: str, sql: str, seconds: float) -> Rows:
-        """Use no pool, because a pool would keep the connection open, and count the query as one of the program's."""
+        """Run a query outside the pool, which would keep the connection open and count the query as the program's."""
         deadline = asyncio.get_running_loop().time() + seconds
         with closing(await self.connector.to_leader(deadline=deadline)) as connection:
             await connection.open_database(database, deadline_seconds=retry.left(deadline))
             return await connection.query(sql, deadline_seconds=retry.left(deadline))
 
 
-def _share(size: DatabaseSize) -> float:
+def _fraction_used(size: DatabaseSize) -> float:
     return size.size_bytes / size.limit_bytes

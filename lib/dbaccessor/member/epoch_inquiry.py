@@ -1,4 +1,4 @@
-"""Asks the other members at the first start on restored data, and lets `policy.tentative_epoch` judge the answers."""
+"""Polls the other members at the first start on restored data, and passes the responses to `policy.tentative_epoch`."""
 
 from __future__ import annotations
 
@@ -23,33 +23,33 @@ _STOP_CHECK_SECONDS = 0.1
 async def ask(
     *, advertisement: Advertisement, dialer: Dialer, conf: ControllerConf, identity: Identity, departure: Departure
 ) -> Verdict:
-    """Return what becomes of the tentative epoch. Raises NotReady as soon as this member is told to stop."""
+    """Return the verdict on the tentative epoch. Raises NotReady as soon as this member is asked to stop."""
     if not conf.has_rule(Rule.TENTATIVE_RESTORE):
         return tentative_epoch.Announce("under the charm, restored data replaces the other units' data")
     advertisement.use_latency(conf.network_latency_ms)
     is_forced = identity.tentative is not None and identity.tentative.is_forced
     ask_all = inquiry.ask_briefly if is_forced else inquiry.Inquiry().ask_across_failover
-    asking = asyncio.create_task(ask_all(dialer, dialer.others()))
+    task = asyncio.create_task(ask_all(dialer, dialer.others()))
     try:
-        while not asking.done():
-            await asyncio.wait({asking}, timeout=_STOP_CHECK_SECONDS)
+        while not task.done():
+            await asyncio.wait({task}, timeout=_STOP_CHECK_SECONDS)
             if departure.stopping:
                 raise errors.NotReady("this member was asked to stop")
     finally:
-        asking.cancel()
-        await asyncio.wait({asking})
-    findings = asking.result()
+        task.cancel()
+        await asyncio.wait({task})
+    findings = task.result()
     others = [
         other
         for member, answer in findings.answers
-        if (other := _read(answer, advertisement.cluster, dialer)) is not None
+        if (other := _to_other(answer, advertisement.cluster, dialer)) is not None
         and (member in conf.others or not other.is_foreign)
     ]
     return tentative_epoch.judge(identity, others, findings.doubt(conf.others))
 
 
-def _read(answer: Answer, cluster: ClusterIdentity, dialer: Dialer) -> Other | None:
-    """Return None if the answer shows no data of a cluster with this name, or is this member's own."""
+def _to_other(answer: Answer, cluster: ClusterIdentity, dialer: Dialer) -> Other | None:
+    """Convert a response. Return None if it is this member's own, or shows no data from a cluster with this name."""
     epoch = answer.tentative_epoch or answer.epoch
     if epoch is None or answer.cluster_uuid != cluster.name or answer.process == dialer.process:
         return None

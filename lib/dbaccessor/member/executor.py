@@ -1,9 +1,9 @@
-"""Carries out the Action that `decide` returns, such as making this node the only member.
+"""Executes the Action that `decide` returns, such as making this node the only member.
 
 An Action changes the node, its data or its identity.
 
-If a kill, a full disk or a silent leader interrupts an Action, the worker continues later from the files on disk. For a
-change that needs several steps, these files include a journal (`dbaccessor.state.disk_changes`).
+If a crash, a full disk or an unresponsive leader interrupts an Action, the worker later resumes from the files on disk.
+For a multi-step change, these include a journal (`dbaccessor.state.disk_changes`).
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from dbaccessor.state.store import Store
 
 log = logging.getLogger(__name__)
 
-# Some changes can be completed only by a new process. Wait this long before exiting, so that the status can say why.
+# Some changes can be completed only by a new process. Wait this long before exiting, so that the status can show why.
 _NEW_PROCESS_SECONDS = 10.0
 _INTERRUPTED = "an interrupted change on disk could not be completed"
 
@@ -74,38 +74,37 @@ class Executor:
     def __post_init__(self) -> None:
         self.damage = ""
         # Why libdqlite refused to start the node while the disk was full, or "". This does not count as damaged data.
-        self._refused_without_room = ""
-        # The error that leaves an interrupted change on disk to a new process, or "". If set, exit at `_ends_at`.
-        self._needs_new_process = ""
+        self._full_disk_error = ""
+        # The error that prevents this process from completing an interrupted change, or "". If set, exit at `_ends_at`.
+        self._fatal_error = ""
         self._ends_at = 0.0
         self._has_started = False
-        self._inquiry_wait: actions.Wait | None = None  # Why the last inquiry has decided nothing.
+        self._inquiry_wait: actions.Wait | None = None  # Why the last inquiry was inconclusive.
 
     def complete_change(self) -> None:
-        """Complete or undo an interrupted change on disk. Otherwise the data would seem to belong to another node.
+        """Complete or undo an interrupted change on disk, which would make the data appear to be another node's.
 
-        Raises NotReady if this fails. If only a new process can try again, raises RuntimeError after some seconds.
+        Raises NotReady on failure. If only a new process can retry, raises RuntimeError after a few seconds.
         """
-        clock = asyncio.get_running_loop()
-        if not self._needs_new_process:
+        loop = asyncio.get_running_loop()
+        if not self._fatal_error:
             try:
                 log.warning("%s", disk_changes.finish(self.store))
                 return
             except errors.Refused as error:
-                # libdqlite now keeps the directory locked, so this process has to end. Pause first, so that an operator
-                # can read the reason, and the service manager does not restart the process in a tight loop.
-                self._needs_new_process = str(error)
-                self._ends_at = clock.time() + _NEW_PROCESS_SECONDS
+                # libdqlite now keeps the directory locked, so this process has to exit. Pause first, so that an
+                # operator can read the reason, and the service manager does not restart the process in a tight loop.
+                self._fatal_error = str(error)
+                self._ends_at = loop.time() + _NEW_PROCESS_SECONDS
             except (errors.DbAccessorError, OSError) as error:
                 raise errors.NotReady(f"{_INTERRUPTED}: {str(error) or type(error).__name__}") from error
             finally:
                 self.monitor.load()
-        if clock.time() < self._ends_at:
+        if loop.time() < self._ends_at:
             raise errors.NotReady(
-                f"{_INTERRUPTED}: {self._needs_new_process}; this process will exit shortly, and the next one will"
-                " retry"
+                f"{_INTERRUPTED}: {self._fatal_error}; this process will exit shortly, and the next one will retry"
             )
-        raise RuntimeError(f"{_INTERRUPTED}: {self._needs_new_process}; restart the process to retry")
+        raise RuntimeError(f"{_INTERRUPTED}: {self._fatal_error}; restart the process to retry")
 
     @property
     def _conf(self) -> ControllerConf:
@@ -114,7 +113,7 @@ class Executor:
         return conf
 
     async def execute(self, action: actions.Action) -> None:
-        """Carry out the Action. If this raises DbAccessorError, OSError or TimeoutError, the worker decides again."""
+        """Execute the Action. If this raises DbAccessorError, OSError or TimeoutError, the worker decides again."""
         match action:
             case actions.Bootstrap():
                 await self._bootstrap(action)
@@ -134,9 +133,9 @@ class Executor:
                 await self.stop_node()
                 if action.leader:
                     await self.commit_barrier.require(action.leader)
-                where = await _finish_in_thread(self.store.put_aside, action.reason)
+                aside_dir = await _finish_in_thread(self.store.put_aside, action.reason)
                 self._forget_identity()
-                log.warning("data put aside in %s: %s", where, action.reason)
+                log.warning("data put aside in %s: %s", aside_dir, action.reason)
             case actions.Reconfigure():
                 await self.become_single_member(action)
 
@@ -155,15 +154,15 @@ class Executor:
         match verdict:
             case tentative_epoch.Announce():
                 log.info("announcing epoch %s: %s", identity.epoch, verdict.reason)
-                announced = msgspec.structs.replace(identity, tentative=None)
-                self.store.save_identity(announced)
-                self.monitor.become(announced)
+                announced_identity = msgspec.structs.replace(identity, tentative=None)
+                self.store.save_identity(announced_identity)
+                self.monitor.become(announced_identity)
             case tentative_epoch.Withdraw():
                 refusal = tentative_epoch.withdrawn(verdict.reason)
                 log.error("%s; %s", refusal.reason, refusal.remedy)
-                withdrawn = msgspec.structs.replace(identity, tentative=Tentative(objection=verdict.reason))
-                self.monitor.become(withdrawn)  # This comes first, so that it holds even if the disk is full.
-                self.store.save_identity(withdrawn)
+                withdrawn_identity = msgspec.structs.replace(identity, tentative=Tentative(objection=verdict.reason))
+                self.monitor.become(withdrawn_identity)  # First, so that it applies even if the disk is full.
+                self.store.save_identity(withdrawn_identity)
             case actions.Wait():
                 self._inquiry_wait = verdict
                 raise errors.NotReady(f"{verdict.reason}; {verdict.remedy}")
@@ -181,7 +180,7 @@ class Executor:
                 controller_id=conf.controller_id,
             )
         except OSError:
-            # The identity may be on disk in spite of the error. Use it: otherwise the data would seem to have no owner.
+            # The identity may have been written despite the error. Use it, or the data would appear to have no owner.
             self.monitor.become(self.store.identity())
             raise
         self.records.bootstrapped(conf.generation)
@@ -215,17 +214,20 @@ class Executor:
         self.monitor.become(member)
 
     async def _copy_data(self, leader: str, identity: Identity) -> Identity:
-        """Replace this node's data by a copy of the leader's data. Return the node's identity.
+        """Replace this node's data with a copy of the leader's, and return the node's identity.
 
-        If the leader has little data, copy nothing: libdqlite itself can send it. The old data stays until the copy is
-        checked. The node then gets a new Dqlite id, because under the old id the leader would expect the old log.
+        If the leader has little data, nothing is copied, because libdqlite can send it. The old data is kept until the
+        copy has been verified. The node then gets a new Dqlite id, because the leader would expect the old log under
+        the old id.
         """
         store = self.store
 
-        def show(done: int, total: int) -> None:
+        def show(copied_bytes: int, total_bytes: int) -> None:
             if self.departure.stopping:
                 raise errors.NotReady("this member was asked to stop")
-            self.status_record.set_state("joining", f"copying {leader}'s data: {done >> 20} of {total >> 20} MiB")
+            self.status_record.set_state(
+                "joining", f"copying {leader}'s data: {copied_bytes >> 20} of {total_bytes >> 20} MiB"
+            )
 
         staging = await _finish_in_thread(store.make_staging)
         try:
@@ -235,14 +237,14 @@ class Executor:
                     return identity
             finally:
                 writer.transport.abort()
-            copied = await _finish_in_thread(disk_log.cut, staging)
-            renewed = msgspec.structs.replace(identity, dqlite_id=dqlite_node.new_id(), state="joining")
-            identity = await _finish_in_thread(store.replace_with_staging, renewed)
+            last_entry = await _finish_in_thread(disk_log.cut, staging)
+            new_identity = msgspec.structs.replace(identity, dqlite_id=dqlite_node.new_id(), state="joining")
+            identity = await _finish_in_thread(store.replace_with_staging, new_identity)
             self.monitor.become(identity)
-            log.info("copied %s's data up to index %d", leader, copied.index)
+            log.info("copied %s's data up to index %d", leader, last_entry.index)
             return identity
         except RefusedByPeer as error:
-            log.info("the leader's data was not copied: %s", error)  # Controllers of an earlier version refuse "copy".
+            log.info("the leader's data was not copied: %s", error)  # Earlier versions refuse "copy".
             return identity
         finally:
             await _finish_in_thread(store.delete_staging)
@@ -266,14 +268,14 @@ class Executor:
         return identity
 
     async def _supersede(self, epoch: Epoch) -> None:
-        """Record that `epoch` has replaced this node's epoch. Stop the node, even if the record is not saved."""
+        """Record that `epoch` has replaced this node's epoch. Stop the node even if the record cannot be saved."""
         identity = self.monitor.identity
         assert identity is not None
-        marked = msgspec.structs.replace(identity, superseded=epoch)
+        superseded_identity = msgspec.structs.replace(identity, superseded=epoch)
         try:
-            self.store.save_identity(marked)
+            self.store.save_identity(superseded_identity)
         finally:
-            self.monitor.become(marked)
+            self.monitor.become(superseded_identity)
             await self.proxy.drop_connections()
             await self.stop_node()
 
@@ -312,8 +314,8 @@ class Executor:
             raise errors.NotReady(f"{_INTERRUPTED}; see the log for the cause")
         if self.disk.failure is not None and not self.disk.is_retry_due:
             raise errors.NotReady(self.disk.problem or self.disk.failure)
-        if self._refused_without_room:
-            self._wait_for_room()
+        if self._full_disk_error:
+            self._require_disk_space()
         self.records.announce_again()
         latency_ms = self._conf.network_latency_ms
         self.advertisement.use_latency(latency_ms)
@@ -324,47 +326,48 @@ class Executor:
             if missing := self.store.missing_entries():
                 raise errors.Refused(missing)
             await self.node.start(identity, latency_ms, self.raft_dialer.connect)
-            self.damage = self._refused_without_room = ""
+            self.damage = self._full_disk_error = ""
             self.disk.record_start()
             await self._skip_terms()
         except dqlite_node.WriteFailed as error:
             self.disk.record_failure(str(error))
             raise
         except errors.Refused as error:
-            self._refused_without_room = str(error)
-            self._wait_for_room()
+            self._full_disk_error = str(error)
+            self._require_disk_space()
             self.damage = str(error)
             raise
         finally:
             self.monitor.publish()
 
     async def _skip_terms(self) -> None:
-        """Bring the node into a new term, if this is its first start in this process and no other node runs.
+        """Move the node to a new term if this is its first start in this process and no other node is running.
 
-        `new_term.skip_terms` says why. Later starts must not do this: a node in a newer term deposes the leader.
+        See `new_term.skip_terms` for the reason. Later starts must not do this, because a node in a newer term deposes
+        the leader.
         """
-        first = not self._has_started
+        is_first_start = not self._has_started
         self._has_started = True
-        alone = not any(answer.running for answer in self.monitor.cluster_view().answers.values())
-        if self.node.local is not None and first and alone:
+        is_alone = not any(answer.running for answer in self.monitor.cluster_view().answers.values())
+        if self.node.local is not None and is_first_start and is_alone:
             await new_term.skip_terms(self.node.local, self.dialer.timing)
 
-    def _wait_for_room(self) -> None:
+    def _require_disk_space(self) -> None:
         """Raise NotReady while the disk is too full to retry a start: libdqlite leaks descriptors at each failure."""
         self.disk.poll()
         if self.disk.problem:
-            raise errors.NotReady(f"{self._refused_without_room}; {self.disk.problem}")
-        self._refused_without_room = ""
+            raise errors.NotReady(f"{self._full_disk_error}; {self.disk.problem}")
+        self._full_disk_error = ""
 
     def _forget_identity(self) -> None:
         self.store.forget_identity(self._conf.cluster_uuid)
         self.roster.known.load()
-        self.damage = self._refused_without_room = ""
+        self.damage = self._full_disk_error = ""
         self.monitor.become(None)
 
     async def stop_node(self) -> None:
-        """Stop the node if it runs. Its data stays as it is. Raises RuntimeError if only a new process can continue."""
-        # Turn off the dialer's retries: a stopping node waits for its attempts to connect, which could take seconds.
+        """Stop the node if it is running, leaving its data. Raises RuntimeError if only a new process can continue."""
+        # Disable the dialer's retries: a stopping node waits for its connection attempts, which could take seconds.
         self.raft_dialer.stop()
         try:
             await self.node.stop()
@@ -378,10 +381,10 @@ class Executor:
 
 
 async def _finish_in_thread(change: Callable[_P, _T], *args: _P.args, **options: _P.kwargs) -> _T:
-    """Make a change on disk in a thread. If cancelled, still wait for the change: a new worker may need the files."""
-    making = asyncio.ensure_future(asyncio.to_thread(change, *args, **options))
+    """Run a disk change in a thread. If cancelled, still wait for it, because a new worker may need the files."""
+    task = asyncio.ensure_future(asyncio.to_thread(change, *args, **options))
     try:
-        return await asyncio.shield(making)
+        return await asyncio.shield(task)
     except asyncio.CancelledError:
-        await asyncio.gather(making, return_exceptions=True)
+        await asyncio.gather(task, return_exceptions=True)
         raise

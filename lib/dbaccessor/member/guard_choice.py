@@ -1,4 +1,4 @@
-"""Chooses the guards of raft for the loaded libdqlite, and warns of an unpatched or outdated one."""
+"""Chooses the raft guards for the loaded libdqlite, and warns if the library is unpatched or outdated."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 
 
 def choose(data_dir: Path, is_changing: Callable[[], bool]) -> guards.Guards:
-    """Return the guards that the loaded library needs. `is_changing` returns whether the node changes the members."""
+    """Return the guards that the loaded library needs. `is_changing` reports a membership change in progress."""
     library = native.load()
     if library.pinned:
         if advisory := advisories.for_engine(library.sqlite_version):

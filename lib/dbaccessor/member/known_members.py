@@ -1,4 +1,4 @@
-"""Keeps members.json, in which this node remembers all members for times without a leader."""
+"""Maintains members.json, where this node records all members for use when there is no leader."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ log = logging.getLogger(__name__)
 
 
 class KnownMembers:
-    """Holds the content of members.json, in its attribute `members`."""
+    """Holds the contents of members.json in the `members` attribute."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._unsaved = False
-        # Counts the calls of `load`. If the count changes while a caller reads database rows, those rows are outdated.
+        self._is_dirty = False
+        # The number of calls to `load`. If it changes while a caller is reading database rows, those rows are outdated.
         self.loads = 0
         self.members = Members()
 
@@ -28,7 +28,7 @@ class KnownMembers:
 
     @property
     def dropped(self) -> tuple[Known, ...]:
-        """Return the members that a forced reconfiguration left behind, and that may not know the new epoch yet."""
+        """Return the members that a forced reconfiguration dropped, and that may not know of the new epoch yet."""
         return tuple(k for k in self.members.known if k.dropped)
 
     def save(
@@ -36,33 +36,33 @@ class KnownMembers:
     ) -> None:
         """Update `members`, and write members.json if it changed. `generation` and `recorded` never decrease.
 
-        `changes` replace the other fields. A failed write is logged, and repeated at the next call. Meanwhile the node
-        goes on with the values in memory, since these values only ever forbid actions.
+        `changes` replace the other fields. A failed write is logged, and retried on the next call. Meanwhile the node
+        continues with the in-memory values, which is safe because they only ever forbid actions.
         """
-        before = self.members
+        previous = self.members
         self.members = msgspec.structs.replace(
-            before,
-            generation=max(generation, before.generation),
-            recorded=max(recorded, before.recorded),
-            recorded_by=_recorders(before, recorded, recorded_by),
+            previous,
+            generation=max(generation, previous.generation),
+            recorded=max(recorded, previous.recorded),
+            recorded_by=_merge_recorders(previous, recorded, recorded_by),
             **changes,
         )
-        if self.members == before and not self._unsaved:
+        if self.members == previous and not self._is_dirty:
             return
         try:
             self._store.save_members(self.members)
-            self._unsaved = False
+            self._is_dirty = False
         except OSError as error:
-            if not self._unsaved:
+            if not self._is_dirty:
                 log.error("cannot write members.json: %s; retrying", error)
-            self._unsaved = True
+            self._is_dirty = True
 
 
-def _recorders(before: Members, recorded: int, by: tuple[str, ...]) -> tuple[str, ...]:
+def _merge_recorders(previous: Members, recorded: int, recorded_by: tuple[str, ...]) -> tuple[str, ...]:
     """Return the controllers that wrote the highest generation into the database, even if their rows are gone."""
-    if recorded > before.recorded:
-        return tuple(sorted(by))
-    if recorded < before.recorded:
-        return before.recorded_by
+    if recorded > previous.recorded:
+        return tuple(sorted(recorded_by))
+    if recorded < previous.recorded:
+        return previous.recorded_by
     # An empty list means "unknown", because an earlier version saved no names. Keep it empty rather than incomplete.
-    return tuple(sorted({*before.recorded_by, *by})) if before.recorded_by else ()
+    return tuple(sorted({*previous.recorded_by, *recorded_by})) if previous.recorded_by else ()

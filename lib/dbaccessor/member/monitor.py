@@ -1,4 +1,4 @@
-"""Checks this controller's disk and node, tells the peers, and collects the input of `decide`."""
+"""Checks this controller's disk and node, publishes their state to the peers, and collects the input for `decide`."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from dbaccessor.support import natural_order
 
 @dataclass(kw_only=True)
 class Monitor:
-    """Polls the local disk and node, and builds the View for `decide`. Use this on the worker's loop."""
+    """Polls the local disk and node, and builds the View for `decide`. Use it on the worker's loop."""
 
     store: Store
     disk: Disk
@@ -75,15 +75,15 @@ class Monitor:
         self.become(self.store.identity())
 
     def become(self, identity: Identity | None) -> None:
-        """Use this identity from now on, and show it to all other controllers."""
+        """Switch to this identity, and publish it to the other controllers."""
         self.advertisement.become(identity)
         self.peer_news.forget_epoch()
         self.publish()
 
     def publish(self) -> None:
-        """Update what this controller tells other controllers about itself."""
+        """Update the state that this controller reports to other controllers."""
         running = self.node.running
-        end = self._log_end.of(self.identity, running=self.node.running)
+        log_end = self._log_end.of(self.identity, running=self.node.running)
         view = self.cluster_view() if running else ClusterView()
         leader = view.leader
         can_shrink = running and native.load().pinned
@@ -97,9 +97,9 @@ class Monitor:
             running=running,
             leader=leader,
             had_leader=time.monotonic() - self._had_leader_at < timing.ABSENT_SECONDS,
-            last_term=end.last.term,
-            last_index=end.last.index,
-            empty=end.empty,
+            last_term=log_end.last.term,
+            last_index=log_end.last.index,
+            empty=log_end.empty,
             ailing=self.disk.problem
             or (f"{fault}; it will restart automatically; if this persists, see its log" if fault else ""),
             retiring=self.departure.stopping or self.departure.leaving,
@@ -110,14 +110,14 @@ class Monitor:
             free_pages=self.database_sizes.free_pages,
             can_shrink=can_shrink,
             all_can_shrink=can_shrink and view.others_can_shrink,
-            copied=self._copied(),
+            copied=self._is_copy(),
             gave_up_data=self.identity is None and self.advertisement.cluster.name in self.roster.known.members.held,
             dropped=tuple(known.name for known in self.roster.known.dropped),
         )
         self.advertisement.publish(state)
 
     async def poll(self) -> ClusterView:
-        """Check the disk, probe the local node, and update what peers are told. Return how the cluster looks now."""
+        """Check the disk, probe the local node, and publish the result. Return the current view of the cluster."""
         if self.disk.failure is None and (failure := self.node.disk_failure):
             self.disk.record_failure(failure)
         self.disk.poll()
@@ -126,8 +126,8 @@ class Monitor:
         cluster_view = self.cluster_view()
         self.node.record_leader(cluster_view.leader)
         await self._watch_raft(cluster_view)
-        removed = cluster_view.removed and self.identity is not None and self.identity.state == "member"
-        self._removed_since = min(self._removed_since, time.monotonic()) if removed else math.inf
+        is_removed = cluster_view.removed and self.identity is not None and self.identity.state == "member"
+        self._removed_since = min(self._removed_since, time.monotonic()) if is_removed else math.inf
         await self._log_end.poll(
             self.identity,
             cluster_view.local_role,
@@ -152,9 +152,9 @@ class Monitor:
         self.roster.remember_answers(self.peers.answers())
         members = self.roster.known.members
         marked_id = self.store.marked_id()
-        copied = self._copied()
-        end = self._log_end.of(self.identity, running=False)
-        known = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
+        is_copy = self._is_copy()
+        log_end = self._log_end.of(self.identity, running=False)
+        member_names = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
         answer = cluster_view.leader_answer
         is_removed = time.monotonic() - self._removed_since >= self.dialer.timing.hold_seconds
         running = situation.Running(
@@ -174,14 +174,14 @@ class Monitor:
                 identity=self.identity,
                 marked_id=marked_id,
                 has_files=marked_id is not None or self.store.has_files(),
-                copied=copied,
-                last=end.last,
-                damage=damage or (end.damage if copied else ""),
+                copied=is_copy,
+                last=log_end.last,
+                damage=damage or (log_end.damage if is_copy else ""),
                 held=members.held,
             ),
             running=running if self.node.running else None,
             peers=self.peers.peers(self.advertisement.cluster),
-            members=tuple(natural_order.sort(known)),
+            members=tuple(natural_order.sort(member_names)),
             strangers=self.peer_news.strangers,
             foreign=frozenset(members.foreign),
             unheard=frozenset(members.unheard),
@@ -194,12 +194,12 @@ class Monitor:
             hold_seconds=self.dialer.timing.hold_seconds,
         )
 
-    def _copied(self) -> bool:
+    def _is_copy(self) -> bool:
         """Return whether the node is stopped, and its data directory is a copy (`Store.is_copied`)."""
         return self.identity is not None and not self.node.running and self.store.is_copied(self.identity)
 
     def problems(self) -> Problems:
-        """Return the problems of this controller that `decide` does not report."""
+        """Return this controller's problems that `decide` does not report."""
         keyring = self.dialer.keyring
         return Problems(
             self.listening.problem,

@@ -1,4 +1,4 @@
-"""Starts and stops this controller's own node, and asks it how it sees the cluster."""
+"""Starts and stops this controller's node, and probes its view of the cluster."""
 
 from __future__ import annotations
 
@@ -27,30 +27,30 @@ log = logging.getLogger(__name__)
 
 _PROBE_SECONDS = 0.3
 _POLL_GAP_SECONDS = 1.5
-# A node stops within milliseconds, unless it runs a statement that never ends, and that cannot be interrupted.
+# A node stops within milliseconds, unless it is running an endless statement that cannot be interrupted.
 _STOP_SECONDS = 10.0
 # Nodes that did not stop. They must stay in memory, because their threads call back into this process.
 _ABANDONED: list[Node] = []
 
 
 class NodeManager:
-    """Runs at most one node. `probe` is the node's last answer, or None. Any thread may read `terms`."""
+    """Runs at most one node. `probe` is the node's last response, or None. Any thread may read `terms`."""
 
     def __init__(self, directory: Path, raft_guards: guards.Guards = guards.NONE) -> None:
         self._directory = directory
         self._guards = raft_guards
         self._node: Node | None = None
-        # A call into libdqlite that has not returned yet, and its node, which libdqlite's threads still use.
-        self._late: asyncio.Future[Any] | None = None
-        self._late_node: Node | None = None
+        # A call into libdqlite that has not returned yet, and its node, which libdqlite's threads are still using.
+        self._pending_call: asyncio.Future[Any] | None = None
+        self._pending_node: Node | None = None
         self._silent_since = math.inf
-        self._looked_at = time.monotonic()
+        self._checked_at = time.monotonic()
         self.local: LocalNode | None = None
         self.probe: Probe | None = None
-        # The monotonic time at which the node first named its present leader, or first named none.
+        # The monotonic time at which the node first reported its current leader, or first reported none.
         self.leader_since = -math.inf
         self.terms: Terms | None = None
-        self.identity: Identity | None = None  # That of the latest start.
+        self.identity: Identity | None = None  # The identity used for the latest start.
         self._name = ""
         self._latency_ms = timing.LATENCY_DEFAULT_MS
         self.raft = RaftWatch()
@@ -70,24 +70,24 @@ class NodeManager:
         return None if self._node is None else self._node.disk_failure()
 
     def commit_index(self) -> int | None:
-        """Return raft's commit index. None if no node runs, or its library does not tell."""
+        """Return raft's commit index, or None if no node is running or its library does not report the index."""
         return self._node.commit_index() if self._node is not None and native.load().pinned else None
 
     def leads(self) -> bool | None:
-        """Return whether the node led at the last look. None if it runs, but did not answer."""
+        """Return whether the node was the leader when last probed, or None if it is running but did not respond."""
         if self.probe is None:
             return None if self.running else False
         return self.probe.leader == self._name
 
     @property
     def silent_seconds(self) -> float:
-        """Return for how long the node has reported, without a break, that it knows no leader."""
+        """Return how long the node has continuously reported that it has no leader."""
         return max(0.0, time.monotonic() - self._silent_since)
 
     @property
     def stuck(self) -> bool:
-        """Return whether a call into libdqlite hangs. If so, do not touch the node or its data before `finish`."""
-        return self._late is not None and not self._late.done()
+        """Return whether a call into libdqlite is hanging. If so, do not touch the node or its data before `finish`."""
+        return self._pending_call is not None and not self._pending_call.done()
 
     async def start(self, identity: Identity, latency_ms: int, connect: Callable[[str], int]) -> None:
         """Start the node. Raises DbAccessorError if it did not start, RuntimeError if a new process is needed."""
@@ -106,10 +106,10 @@ class NodeManager:
         call = self._call(node, node.start)
         try:
             await asyncio.wait({call})
-            self._came_back()
+            self._clear_pending_call()
             call.result()
         except asyncio.CancelledError:
-            # The library's start cannot be cancelled. So wait for its end, and stop the node.
+            # The library call cannot be cancelled, so wait for it to return and then stop the node.
             self.terms = None
             await self.finish(_STOP_SECONDS)
             raise
@@ -125,31 +125,31 @@ class NodeManager:
         log.info("node %s is running", identity.name)
 
     async def ask(self) -> Probe | None:
-        """Return how the node sees the cluster. None if it does not run, or does not answer at once."""
+        """Return the node's view of the cluster, or None if it is not running or does not respond promptly."""
         return await self.local.probe(_PROBE_SECONDS) if self.local is not None else None
 
     async def poll(self) -> None:
-        """Ask the node how it sees the cluster, and keep its answer in `probe`."""
-        before = self.probe
+        """Probe the node, and store its response in `probe`."""
+        previous_probe = self.probe
         self.probe = await self.ask()
         if self.probe is None:
             return
-        if before is None or before.leader != self.probe.leader:
+        if previous_probe is None or previous_probe.leader != self.probe.leader:
             self.leader_since = time.monotonic()
         size_limits.commit_bytes = size_limits.for_commit(self._latency_ms, alone=len(self.probe.members) == 1)
         native.load().guards.apply_limits()
 
     def pace_snapshots(self) -> None:
-        """Adapt the time of the node's next snapshot to its files. Blocks, and any thread may call it."""
+        """Adjust the timing of the node's next snapshot to its files. This blocks, and any thread may call it."""
         if (node := self._node) is not None:
             node.pace_snapshots()
 
     def record_leader(self, leader: str) -> None:
-        """Update `silent_seconds`; `leader` is "" for none. The count restarts if a probe failed or was not made."""
+        """Update `silent_seconds`. `leader` is "" if there is none. A failed or skipped probe resets the count."""
         now = time.monotonic()
-        silent = not leader and self.probe is not None and now - self._looked_at < _POLL_GAP_SECONDS
-        self._silent_since = min(self._silent_since, now) if silent else math.inf
-        self._looked_at = now
+        is_leaderless = not leader and self.probe is not None and now - self._checked_at < _POLL_GAP_SECONDS
+        self._silent_since = min(self._silent_since, now) if is_leaderless else math.inf
+        self._checked_at = now
 
     async def stop(self, limit_seconds: float = _STOP_SECONDS) -> None:
         """Stop the node, and wait for its threads. On a timeout, `stuck` becomes true. Raises DbAccessorError."""
@@ -173,13 +173,13 @@ class NodeManager:
                 "the node did not stop within %g s: it is waiting for a request that has not finished", limit_seconds
             )
             return
-        self._came_back()
+        self._clear_pending_call()
         call.result()
 
     async def finish(self, limit_seconds: float) -> None:
         """Wait for a hanging libdqlite call, then stop its node. On a timeout, abandon the node, but never free it."""
-        call = self._late
-        node = self._late_node
+        call = self._pending_call
+        node = self._pending_node
         if call is None or node is None:
             return
         await asyncio.wait({call}, timeout=limit_seconds)
@@ -187,22 +187,22 @@ class NodeManager:
             log.error("the node did not stop; it will exit with this process")
             _ABANDONED.append(node)
             return
-        self._came_back()
+        self._clear_pending_call()
         if node.running:
             self._node = node
             await self.stop(limit_seconds)
 
     def _call(self, node: Node, function: Callable[[], Any]) -> asyncio.Future[Any]:
-        """Start a call that may never return. It runs in a daemon thread, as asyncio's threads would block the exit."""
-        self._late = _in_thread(function)
-        self._late_node = node
-        return self._late
+        """Start a call that may never return, in a daemon thread, because asyncio's threads would block the exit."""
+        self._pending_call = _run_in_thread(function)
+        self._pending_node = node
+        return self._pending_call
 
-    def _came_back(self) -> None:
-        self._late = self._late_node = None
+    def _clear_pending_call(self) -> None:
+        self._pending_call = self._pending_node = None
 
 
-def _in_thread(call: Callable[[], Any]) -> asyncio.Future[Any]:
+def _run_in_thread(call: Callable[[], Any]) -> asyncio.Future[Any]:
     outcome: futures.Future[Any] = futures.Future()
     outcome.set_running_or_notify_cancel()
 
@@ -213,7 +213,7 @@ def _in_thread(call: Callable[[], Any]) -> asyncio.Future[Any]:
             outcome.set_exception(error)
 
     threading.Thread(target=work, name="dqlite-call", daemon=True).start()
-    waiting = asyncio.wrap_future(outcome)
-    # Read the error here: if no caller waits any more, asyncio would log a warning.
-    waiting.add_done_callback(lambda done: done.cancelled() or done.exception())
-    return waiting
+    future = asyncio.wrap_future(outcome)
+    # Retrieve the exception here, or asyncio would log a warning if no caller is still waiting.
+    future.add_done_callback(lambda completed: completed.cancelled() or completed.exception())
+    return future

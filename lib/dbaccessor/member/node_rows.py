@@ -1,6 +1,6 @@
-"""The rows in the `controller` database that say which node belongs to which controller.
+"""The rows in the `controller` database that map controllers to nodes.
 
-Each member keeps a copy of the rows on its disk, for times without a leader.
+Each member keeps a copy of the rows on disk, for use when there is no leader.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dbaccessor.dqlite.protocol.wire import Parameters
 from dbaccessor.network.handshake import MembershipRequest
 from dbaccessor.state.identity import Identity, Known
 
-# max() keeps `generation` from falling. That column stops a node with an outdated controller.conf from making itself
+# max() keeps `generation` from decreasing. That column stops a node with an outdated controller.conf from making itself
 # the only member: the file must be newer than every recorded generation.
 _UPSERT = (
     "INSERT INTO controller_node (controller_id, dqlite_node_id, name, dqlite_bind_address, generation)"
@@ -23,7 +23,7 @@ _UPSERT = (
     " generation = max(generation, excluded.generation)"
 )
 # Every member reads this every two seconds, so one query covers both tables.
-_ROWS = (
+_SELECT_ROWS = (
     "SELECT controller_id, name, dqlite_bind_address, generation FROM controller_node"
     " UNION ALL SELECT controller_id, name, address, NULL FROM controller_dropped"
 )
@@ -31,7 +31,7 @@ _ROWS = (
 
 @dataclass(frozen=True)
 class NodeRow:
-    """A member's row in the table `controller_node`."""
+    """A member's row in the `controller_node` table."""
 
     controller_id: str
     name: str
@@ -50,15 +50,15 @@ async def announce(
     """Apply the schema, and write this node's row and the cluster's identity. Idempotent. Raises DbAccessorError.
 
     - `generation` is 0 for a node that has only restarted. The row then keeps the generation from when the node joined.
-    - `dropped` are the members that a forced reconfiguration left behind. New members read them here.
+    - `dropped` are the members that a forced reconfiguration dropped. New members read them here.
     - `application` is the version of the program that embeds this package, for its own patches.
     """
-    left_behind = tuple(dropped)
+    dropped_members = tuple(dropped)
     patches = schema.controller_patches()
 
     async def write(tx: Transaction) -> None:
-        lowest = await _lowest_version(tx, identity.controller_id)
-        await schema.apply(tx, patches, own_version=len(patches), lowest_version=lowest)
+        lowest_version = await _lowest_version(tx, identity.controller_id)
+        await schema.apply(tx, patches, own_version=len(patches), lowest_version=lowest_version)
         await tx.execute(_UPSERT, (identity.controller_id, str(identity.dqlite_id), identity.name, address, generation))
         await tx.execute(
             "UPDATE controller_node SET version = ?, application = ? WHERE controller_id = ?",
@@ -72,7 +72,7 @@ async def announce(
                 ' ON CONFLICT ("key") DO UPDATE SET value = excluded.value WHERE value <> excluded.value',
                 (key, value),
             )
-        for known in left_behind:
+        for known in dropped_members:
             await tx.execute("DELETE FROM controller_node WHERE name = ?", (known.name,))
             await tx.execute(
                 "INSERT INTO controller_dropped (name, controller_id, address) VALUES (?, ?, ?)"
@@ -84,10 +84,10 @@ async def announce(
 
 
 async def rows(database: Database) -> tuple[tuple[NodeRow, ...], tuple[Known, ...]]:
-    """Return the rows of all controllers, and the members that a forced reconfiguration has left behind."""
-    found = await database.read(_ROWS)
-    nodes = tuple(NodeRow(i, n, a, g) for i, n, a, g in found.rows if g is not None)
-    return nodes, tuple(Known(i, n, a, dropped=True) for i, n, a, g in found.rows if g is None)
+    """Return the rows of all controllers, and the members that a forced reconfiguration has dropped."""
+    result = await database.read(_SELECT_ROWS)
+    nodes = tuple(NodeRow(i, n, a, g) for i, n, a, g in result.rows if g is not None)
+    return nodes, tuple(Known(i, n, a, dropped=True) for i, n, a, g in result.rows if g is None)
 
 
 async def record_joining(database: Database, request: MembershipRequest, generation: int) -> None:
@@ -109,7 +109,7 @@ async def delete(database: Database, name: str) -> None:
 
 
 async def forget_dropped(database: Database, names: Iterable[str]) -> None:
-    """Delete these members from `controller_dropped`. Call this once they have learnt of the new epoch."""
+    """Delete these members from `controller_dropped`. Call this once they have learned of the new epoch."""
     await _execute(database, "DELETE FROM controller_dropped WHERE name = ?", *((name,) for name in names))
 
 
@@ -127,6 +127,6 @@ async def _lowest_version(tx: Transaction, controller_id: str) -> int:
     columns = {str(row[1]) for row in (await tx.query("PRAGMA table_info(controller_node)")).rows}
     if "version" not in columns:
         return 0
-    found = await tx.query("SELECT min(version) FROM controller_node WHERE controller_id <> ?", (controller_id,))
-    lowest: int | None = found.scalar()
+    result = await tx.query("SELECT min(version) FROM controller_node WHERE controller_id <> ?", (controller_id,))
+    lowest: int | None = result.scalar()
     return len(schema.controller_patches()) if lowest is None else lowest

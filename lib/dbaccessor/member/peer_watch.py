@@ -1,8 +1,8 @@
-"""Asks every other controller for its identity, round after round, and measures how long each has been silent.
+"""Polls every other controller for its identity, and measures how long each has been silent.
 
-It asks all controllers that this node has ever known. If the others are silent for long, this node may continue without
-them, so a pause of this process must not count as their silence. A very late round reveals such a pause (the process
-was stopped, or the machine suspended), and the silence of every controller is then measured from zero again.
+All controllers that this node has ever known are polled. If they stay silent for long enough, this node may continue
+without them, so a pause of this process must not count as their silence. A very late round reveals such a pause (the
+process was stopped, or the machine suspended), and resets every silence timer.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from dbaccessor.network.lookup import Unresolved
 from dbaccessor.support import natural_order, ticks
 
 _FRESH_ROUNDS = 3
-# A controller counts as silent only after this many questions without an answer, however long they took.
-_QUESTIONS = 3
-# If a question overran its timeout by this much, this process itself was delayed, so the missing answer proves nothing.
+# A controller counts as silent only after this many unanswered polls, however long they took.
+_MIN_UNANSWERED_POLLS = 3
+# If a poll overran its timeout by this much, this process was itself delayed, so the missing response proves nothing.
 _LOCAL_DELAY_SECONDS = 0.25
-# If a round begins this much too late, this process was stopped, or the machine was suspended.
+# If a round starts this late, this process was stopped or the machine was suspended.
 _PAUSE_SECONDS = 1.0
 # A controller that has announced a restart or a stop counts as failed after this time. A hold has no limit.
 _ABSENCE_SECONDS = timing.REBOOT_SECONDS
@@ -36,26 +36,26 @@ _ANNOUNCE_SECONDS = 0.25
 
 @dataclass
 class _Record:
-    """One peer's last answer, or how long and why it has been silent."""
+    """One peer's last response, or how long and why it has been silent."""
 
     conversation: Conversation
     answer: Answer | None = None
-    asked_at: float = float("-inf")  # When the question for `answer` was sent.
+    asked_at: float = float("-inf")  # When the request for `answer` was sent.
     answered_at: float = float("-inf")
-    steady_since: float = float("inf")  # Since when it has answered without a break, and named the same leader.
-    changed_at: float = float("inf")  # When it last went silent, or began to answer as it does now.
+    steady_since: float = float("inf")  # Since when it has responded continuously with the same leader.
+    changed_at: float = float("inf")  # When it last went silent, or began to respond as it does now.
     silent_since: float | None = None
     unanswered: int = 0
     problem: str = ""
     distrusted: bool = False
-    cause: BaseException | None = None  # Why the last question got no answer.
-    occupant: Answer | None = None  # The last answer, if it came from another controller.
+    cause: BaseException | None = None  # Why the last poll got no response.
+    occupant: Answer | None = None  # The last response, if it came from another controller.
     absence: str = ""
     absent_since: float = float("-inf")
 
 
 class PeerWatch:
-    """Polls each controller in `targets()`, by id and address. Calls `on_news` on a change or no answer."""
+    """Polls the controllers in `targets()` (id to address). Calls `on_news` on a changed or missing response."""
 
     def __init__(self, dialer: Dialer, targets: Callable[[], Mapping[str, str]], on_news: Callable[[], None]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -63,10 +63,10 @@ class PeerWatch:
         self._targets = targets
         self._on_news = on_news
         self._records: dict[str, _Record] = {}
-        self._asked_all: frozenset[tuple[str, str]] = frozenset()
+        self._polled_targets: frozenset[tuple[str, str]] = frozenset()
         self._last_round = time.clock_gettime(time.CLOCK_BOOTTIME)
         self._urgent = asyncio.Event()
-        self._asking = asyncio.Lock()
+        self._round_lock = asyncio.Lock()
 
     async def run(self) -> None:
         try:
@@ -82,67 +82,67 @@ class PeerWatch:
         self._urgent.set()
 
     async def round(self) -> None:
-        """Ask all controllers once, in parallel, within `ask_seconds`. If a round is running, wait for it first."""
-        async with self._asking:
+        """Poll all controllers concurrently, within `ask_seconds`. If a round is running, wait for it first."""
+        async with self._round_lock:
             if await self._ask_all():
                 self._on_news()
 
     async def _ask_all(self) -> bool:
-        """Return whether there is news: a changed or missing answer, or a change in the controllers or addresses."""
+        """Poll every target. Return whether a response changed or is missing, or the targets themselves changed."""
         last_round = self._last_round
         self._last_round = time.clock_gettime(time.CLOCK_BOOTTIME)
-        expected = self._dialer.timing.watch_seconds + self._dialer.timing.ask_seconds
-        if self._last_round - last_round > expected + _PAUSE_SECONDS:
+        expected_seconds = self._dialer.timing.watch_seconds + self._dialer.timing.ask_seconds
+        if self._last_round - last_round > expected_seconds + _PAUSE_SECONDS:
             for record in self._records.values():
-                _begin_anew(record)
-        before = self.answers()
-        asked_before = self._asked_all
+                _reset_silence(record)
+        previous_answers = self.answers()
+        previous_targets = self._polled_targets
         targets = dict(self._targets())
-        for gone in set(self._records) - set(targets):
-            self._records.pop(gone).conversation.close()
+        for removed_id in set(self._records) - set(targets):
+            self._records.pop(removed_id).conversation.close()
         await asyncio.gather(*(self._ask(i, address) for i, address in targets.items()))
-        self._asked_all = frozenset(targets.items())
-        unanswered = any(record.unanswered for record in self._records.values())
-        return unanswered or self._asked_all != asked_before or self.answers() != before
+        self._polled_targets = frozenset(targets.items())
+        has_unanswered = any(record.unanswered for record in self._records.values())
+        return has_unanswered or self._polled_targets != previous_targets or self.answers() != previous_answers
 
     def asked(self, targets: Mapping[str, str]) -> bool:
-        """Return whether each of these controllers was asked at its current address at least once."""
-        return set(targets.items()) <= self._asked_all
+        """Return whether each of these controllers has been polled at least once at its current address."""
+        return set(targets.items()) <= self._polled_targets
 
     def answers(self) -> dict[str, Answer]:
-        """Return the fresh answers by controller id."""
+        """Return the recent responses, by controller id."""
         now = time.monotonic()
-        limit = _FRESH_ROUNDS * (self._dialer.timing.watch_seconds + self._dialer.timing.ask_seconds)
+        max_age_seconds = _FRESH_ROUNDS * (self._dialer.timing.watch_seconds + self._dialer.timing.ask_seconds)
         return {
             i: r.answer
             for i, r in self._records.items()
-            if r.answer is not None and r.silent_since is None and now - r.answered_at < limit
+            if r.answer is not None and r.silent_since is None and now - r.answered_at < max_age_seconds
         }
 
     def asked_before(self, moment: float) -> frozenset[str]:
-        """Return the ids of the controllers whose last answer was asked for before this monotonic time."""
+        """Return the ids of the controllers whose last response was requested before this monotonic time."""
         return frozenset(i for i, r in self._records.items() if r.asked_at < moment)
 
     def unsettled(self, leader_since: float) -> frozenset[str]:
-        """Return the controllers that may still be looking for the leader, which this node knows since that time.
+        """Return the controllers that may not have found the leader yet. This node has known it since `leader_since`.
 
-        A healthy member needs a moment for that after an election, and after its own start or return.
+        Even a healthy member needs a moment to find the leader after an election, or after it starts or reconnects.
         """
         grace = self._dialer.timing.lag_seconds
         return frozenset(i for i, r in self._records.items() if r.asked_at < max(leader_since, r.steady_since) + grace)
 
     def unchanged_seconds(self) -> dict[str, float]:
-        """Return for how long each controller has been silent, or has given the same state and leader."""
+        """Return how long each controller has been silent, or has reported the same state and leader."""
         now = time.monotonic()
         return {i: max(0.0, now - record.changed_at) for i, record in self._records.items()}
 
     def peers(self, cluster: ClusterIdentity) -> tuple[Peer, ...]:
         now = time.monotonic()
-        fresh = self.answers()
-        return tuple(self._peer(i, r, fresh.get(i), cluster, now) for i, r in self._in_order())
+        recent_answers = self.answers()
+        return tuple(self._build_peer(i, r, recent_answers.get(i), cluster, now) for i, r in self._sorted_records())
 
     def last_answers(self) -> dict[str, Answer]:
-        """Return the last answer of each controller, however old it is."""
+        """Return each controller's last response, however old."""
         return {i: record.answer for i, record in self._records.items() if record.answer is not None}
 
     def absences(self) -> dict[str, str]:
@@ -151,68 +151,72 @@ class PeerWatch:
         return {i: r.absence for i, r in self._records.items() if r.absence == "hold" or r.absent_since > since}
 
     async def announce(self, absence: str) -> None:
-        """Tell all controllers that this one is about to stop. Only their status depends on it, so wait briefly."""
+        """Tell all controllers that this one is about to stop. This only affects their status, so wait briefly."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_ANNOUNCE_SECONDS):
                 await asyncio.gather(*(self._dialer.announce(address, absence) for address in self._targets().values()))
 
     def record_call(self, hello: Hello) -> None:
-        """Restart the silence timer of a controller that has connected to us. This does not count as an answer."""
+        """Reset the silence timer of a controller that has connected to us. This does not count as a response."""
         record = self._records.get(hello.controller_id)
         if record is not None and hello.absence:
             record.absent_since = time.monotonic()
             record.absence = hello.absence
         if record is not None and record.silent_since is not None:
-            self._loop.call_soon_threadsafe(_begin_anew, record)
+            self._loop.call_soon_threadsafe(_reset_silence, record)
 
     def distrusted(self) -> dict[str, str]:
-        """Return id -> reason for each running controller whose certificate we refuse, or which refuses ours."""
-        return {i: r.problem for i, r in self._in_order() if r.distrusted}
+        """Return id -> reason for each running controller whose certificate we reject, or which rejects ours."""
+        return {i: r.problem for i, r in self._sorted_records() if r.distrusted}
 
     def silent(self) -> set[str]:
-        """Return the controllers that have not answered the last question."""
+        """Return the controllers that did not respond to the last poll."""
         return {i for i, r in self._records.items() if r.problem}
 
     def ended(self) -> set[str]:
-        """Return the silent controllers that have announced their stop, or that provably are not at their address."""
-        gone = {i for i, r in self._records.items() if r.occupant or isinstance(r.cause, ConnectionRefusedError)}
-        return self.silent() & (gone | self.absences().keys())
+        """Return the silent controllers that announced a stop, or that are provably not at their address."""
+        absent_ids = {i for i, r in self._records.items() if r.occupant or isinstance(r.cause, ConnectionRefusedError)}
+        return self.silent() & (absent_ids | self.absences().keys())
 
     def occupants(self) -> dict[str, Answer]:
-        """Return, by the expected id, the answers that came from another controller."""
+        """Return the responses that came from an unexpected controller, keyed by the expected id."""
         return {i: r.occupant for i, r in self._records.items() if r.occupant is not None}
 
     def address_problems(self) -> dict[str, str]:
-        """Return id -> reason for each controller whose address leads nowhere, or to the wrong process."""
-        return {i: r.problem for i, r in self._in_order() if r.occupant or isinstance(r.cause, Unresolved | Barred)}
+        """Return id -> reason for each controller whose address does not resolve, or leads to the wrong process."""
+        return {
+            i: r.problem for i, r in self._sorted_records() if r.occupant or isinstance(r.cause, Unresolved | Barred)
+        }
 
-    def _in_order(self) -> list[tuple[str, _Record]]:
+    def _sorted_records(self) -> list[tuple[str, _Record]]:
         return sorted(self._records.items(), key=lambda item: natural_order.key(item[0]))
 
-    def _peer(
+    def _build_peer(
         self, controller_id: str, record: _Record, answer: Answer | None, cluster: ClusterIdentity, now: float
     ) -> Peer:
         unchanged_seconds = max(0.0, now - record.changed_at)
         if answer is None:
-            silent = None if record.silent_since is None else now - record.silent_since
-            if silent is not None and record.unanswered < _QUESTIONS:
-                silent = 0.0
+            silent_seconds = None if record.silent_since is None else now - record.silent_since
+            if silent_seconds is not None and record.unanswered < _MIN_UNANSWERED_POLLS:
+                silent_seconds = 0.0
             absence = self.absences().get(controller_id, "")
-            last = None if controller_id in self.ended() else record.answer
+            last_answer = None if controller_id in self.ended() else record.answer
             return Peer(
                 controller_id,
-                silent_seconds=silent,
+                silent_seconds=silent_seconds,
                 absence=absence,
                 unchanged_seconds=unchanged_seconds,
                 distrusted=record.distrusted,
-                last_epoch=last.epoch if last is not None and cluster.includes(last.cluster_uuid, last.epoch) else None,
+                last_epoch=last_answer.epoch
+                if last_answer is not None and cluster.includes(last_answer.cluster_uuid, last_answer.epoch)
+                else None,
             )
-        same = cluster.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
+        is_same_cluster = cluster.includes(answer.cluster_uuid, answer.epoch, answer.name, answer.dropped)
         return Peer(
             controller_id,
             answers=True,
-            holds_data=answer.holds_data and same,
-            same_cluster=same,
+            holds_data=answer.holds_data and is_same_cluster,
+            same_cluster=is_same_cluster,
             leader=answer.leader,
             epoch=answer.epoch,
             superseded=answer.superseded,
@@ -243,7 +247,7 @@ class PeerWatch:
                 record.silent_since = None
                 record.unanswered = 0
                 asked_at = time.monotonic()
-            self._silent(record, asked_at, str(error))
+            self._record_silence(record, asked_at, str(error))
             record.distrusted = isinstance(error, Distrusted)
             record.cause = error.__cause__
             record.occupant = None
@@ -252,10 +256,10 @@ class PeerWatch:
         record.cause = None
         record.occupant = None
         if answer.controller_id != controller_id:
-            # Another controller has this address, or had it when the connection was opened. So connect again next time.
+            # Another controller has this address, or had it when the connection was opened, so reconnect next time.
             record.conversation.look_elsewhere()
             record.occupant = answer
-            self._silent(
+            self._record_silence(
                 record, asked_at, f"{address} is now used by member {answer.controller_id or '(unknown)'} instead"
             )
             return
@@ -273,7 +277,7 @@ class PeerWatch:
             record.absence = ""
 
     @staticmethod
-    def _silent(record: _Record, since: float, problem: str) -> None:
+    def _record_silence(record: _Record, since: float, problem: str) -> None:
         if not record.problem:
             record.changed_at = since
         record.problem = problem
@@ -286,8 +290,8 @@ def _is_steady(before: Answer | None, after: Answer) -> bool:
     return before is not None and (before.running, before.leader) == (after.running, after.leader)
 
 
-def _begin_anew(record: _Record) -> None:
-    """Measure the silence of this controller from zero again, if the controller is silent."""
+def _reset_silence(record: _Record) -> None:
+    """Reset the controller's silence timer, if it is running."""
     if record.silent_since is not None:
         record.silent_since = time.monotonic()
         record.unanswered = 0

@@ -1,8 +1,8 @@
 """Finds the end of this node's raft log, so that other controllers can compare it with theirs.
 
-The end is certain only while the log does not change. So this module waits until the node has been leaderless or
-stopped for `Timing.hold_seconds`. The log of a stopped node is then read once, in full, to detect any damage that could
-hide later entries. After an error, the read is retried.
+The end can be trusted only while the log is not changing, so this module waits until the node has been leaderless or
+stopped for `Timing.hold_seconds`. A stopped node's log is then read once, in full, to detect any damage that could hide
+later entries. A failed read is retried.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class End:
-    """Where a log ends, if known. `empty`: the node has no log entry and no vote. `damage`: what is damaged."""
+    """Where a log ends, if known.
+
+    `empty` means that the node has no log entries and no vote. `damage` describes any damage that was found.
+    """
 
     last: LastEntry = NO_ENTRY
     empty: bool = False
@@ -33,21 +36,21 @@ UNKNOWN: Final = End()
 
 
 class LogEnd:
-    """The end of the raft log in `directory`. Use this on one event loop."""
+    """Tracks the end of the raft log in `directory`. Use it on a single event loop."""
 
     def __init__(self, directory: Path) -> None:
         self._loop = asyncio.get_running_loop()
         self._directory = directory
         self._end = UNKNOWN
-        # The identity for which `_end` was found, and whether the node was running then.
-        self._of: tuple[Identity | None, bool] = (None, False)
-        self._since = self._loop.time()
-        self._read = False
-        self._trouble = ""
+        # The identity that `_end` applies to, and whether the node was running at the time.
+        self._node_state: tuple[Identity | None, bool] = (None, False)
+        self._waiting_since = self._loop.time()
+        self._has_read_log = False
+        self._last_error = ""
 
     def of(self, identity: Identity | None, *, running: bool) -> End:
-        """Return the last result, or UNKNOWN if the identity has changed, or the node was started or stopped since."""
-        return self._end if (identity, running) == self._of else UNKNOWN
+        """Return the last result, or UNKNOWN if the identity has changed or the node has started or stopped since."""
+        return self._end if (identity, running) == self._node_state else UNKNOWN
 
     async def poll(
         self,
@@ -58,34 +61,37 @@ class LogEnd:
         hold_seconds: float,
         closed: int = 0,
     ) -> None:
-        """Find the log's end after `hold_seconds` without a leader. Do not start the node meanwhile. Raises OSError.
+        """Update the result once the node has been leaderless or stopped for `hold_seconds`. Raises OSError.
 
-        `silent_seconds`: how long the node has had no leader, None if it is stopped. `closed`: see `disk_log.read`.
+        Do not start the node during this call. `silent_seconds` is how long the node has had no leader, or None if it
+        is stopped. For `closed`, see `disk_log.read`.
         """
         running = silent_seconds is not None
-        if (identity, running) != self._of:
-            self._of = (identity, running)
+        if (identity, running) != self._node_state:
+            self._node_state = (identity, running)
             self._end = UNKNOWN
-            self._since = self._loop.time()
-            self._read = False
+            self._waiting_since = self._loop.time()
+            self._has_read_log = False
         if silent_seconds is not None:
             # Reading the log's segment files on every call would be too expensive, so wait for `hold_seconds` first.
-            leaderless = silent_seconds >= hold_seconds
-            self._end = _end(disk_log.last_entry_on_disk(self._directory), role) if leaderless else UNKNOWN
-        elif identity is not None and not self._read and self._loop.time() - self._since >= hold_seconds:
+            is_leaderless = silent_seconds >= hold_seconds
+            self._end = _end(disk_log.last_entry_on_disk(self._directory), role) if is_leaderless else UNKNOWN
+        elif (
+            identity is not None and not self._has_read_log and self._loop.time() - self._waiting_since >= hold_seconds
+        ):
             try:
-                found = await asyncio.to_thread(disk_log.read, self._directory, closed)
+                disk_end = await asyncio.to_thread(disk_log.read, self._directory, closed)
             except OSError as error:
-                if str(error) != self._trouble:
+                if str(error) != self._last_error:
                     log.warning("cannot find the end of the log: %s; retrying", error)
-                self._trouble = str(error)
-                self._since = self._loop.time()
+                self._last_error = str(error)
+                self._waiting_since = self._loop.time()
                 return
-            self._end = _end(LastEntry(found.term, found.index), role)
-            self._read = True
-            if not found.complete:
-                log.warning("cannot find the end of the log: %s", found.damage)
-                self._end = End(damage=found.damage)
+            self._end = _end(LastEntry(disk_end.term, disk_end.index), role)
+            self._has_read_log = True
+            if not disk_end.complete:
+                log.warning("cannot find the end of the log: %s", disk_end.damage)
+                self._end = End(damage=disk_end.damage)
 
 
 def _end(last: LastEntry | None, role: str) -> End:

@@ -1,6 +1,7 @@
 """Keeps two records up to date while there is a leader: this node's row in the database, and members.json on disk.
 
-The row tells the other controllers about this node. members.json has a copy of all rows, for times without a leader.
+The row describes this node to the other controllers. members.json holds a copy of all rows, for use when there is no
+leader.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ from dbaccessor.support import ticks
 log = logging.getLogger(__name__)
 
 _PAUSE_SECONDS = 2.0
-# The pause while this node's row is missing. Until the row is written, this controller does not serve.
+# The interval while this node's row is missing. The controller does not serve until the row is written.
 _UNANNOUNCED_SECONDS = 0.25
-# If the row cannot be written, wait this long before reporting that. An election ends sooner.
+# Wait this long before reporting that the row cannot be written. An election takes less time.
 _QUIET_SECONDS = 5.0
 
 
@@ -37,7 +38,7 @@ class MemberRecords:
     """Writes this node's row when the node starts or its address changes, and members.json when any row changes.
 
     `application` is the version of the program that embeds this package. `on_announced` is called when the row is
-    written. `problem` says why it cannot be written, or is "".
+    written. `problem` is the reason why it cannot be written, or is "".
     """
 
     database: Database
@@ -52,7 +53,7 @@ class MemberRecords:
     def __post_init__(self) -> None:
         self.problem = ""
         self._announced_as: Identity | None = None
-        # If this process has bootstrapped the cluster, its configuration's generation at that time. Otherwise 0.
+        # The configuration generation at which this process bootstrapped the cluster, or 0 if it did not.
         self._bootstrapped_at_generation = 0
         # The time since which writing this node's row has been failing, or None after a success.
         self._failing_since: float | None = None
@@ -70,16 +71,16 @@ class MemberRecords:
         self._bootstrapped_at_generation = generation
 
     async def run(self) -> None:
-        """Keep both records until cancelled. A failure is logged, and the next round tries again."""
+        """Maintain both records until cancelled. A failure is logged, and retried in the next round."""
         failure: Exception | None = None
         while True:
-            soon = not self.announced and not _is_final(failure)
-            await ticks.next_tick(_UNANNOUNCED_SECONDS if soon else _PAUSE_SECONDS)
+            is_urgent = not self.announced and not _is_permanent(failure)
+            await ticks.next_tick(_UNANNOUNCED_SECONDS if is_urgent else _PAUSE_SECONDS)
             cluster_view = self.cluster_view()
             identity = cluster_view.identity
             conf = self.roster.conf
-            writable = cluster_view.leader and not self.departure.stopping
-            if identity is None or conf is None or identity.state != "member" or not writable:
+            can_write = cluster_view.leader and not self.departure.stopping
+            if identity is None or conf is None or identity.state != "member" or not can_write:
                 # The row cannot be written now. That is not a `problem`: the status already reports the cause.
                 self.problem = ""
                 self._failing_since = None
@@ -95,16 +96,16 @@ class MemberRecords:
                     log.info("registry: %s", error)
                 failure = error
 
-    def _closed_for_good(self) -> int:
-        """Return the end of the closed segments, without the uncommitted entries that raft may yet cut off."""
-        closed = disk_log.closed_until(self.data_dir)
-        commit = self.commit_index()
-        return closed if commit is None else min(closed, commit)
+    def _committed_closed_index(self) -> int:
+        """Return the end of the closed segments, excluding uncommitted entries that raft may still truncate."""
+        closed_index = disk_log.closed_until(self.data_dir)
+        commit_index = self.commit_index()
+        return closed_index if commit_index is None else min(closed_index, commit_index)
 
     async def _announce(self, identity: Identity, conf: ControllerConf) -> None:
-        """Write this node's row. If the database refuses it, or if this fails for long, set `problem`."""
+        """Write this node's row. Set `problem` if the database rejects it, or if the write keeps failing."""
         loop = asyncio.get_running_loop()
-        began = loop.time()
+        started_at = loop.time()
         try:
             await node_rows.announce(
                 self.database,
@@ -115,8 +116,8 @@ class MemberRecords:
                 self.application,
             )
         except (errors.DbAccessorError, OSError) as error:
-            since = self._failing_since = began if self._failing_since is None else self._failing_since
-            if _is_final(error) or loop.time() - since >= _QUIET_SECONDS:
+            since = self._failing_since = started_at if self._failing_since is None else self._failing_since
+            if _is_permanent(error) or loop.time() - since >= _QUIET_SECONDS:
                 self.problem = f"cannot register this member in the database: {error}"
             raise
         self.problem = ""
@@ -127,63 +128,67 @@ class MemberRecords:
 
     async def remember(self, identity: Identity, cluster_view: ClusterView, conf: ControllerConf) -> None:
         """Write the cluster's current members into members.json. Raises DbAccessorError."""
-        known = self.roster.known
-        loads = known.loads
-        if refused := _refused(known.dropped, cluster_view, identity):
-            await node_rows.forget_dropped(self.database, refused)
-        rows, left_behind = await node_rows.rows(self.database)
-        if known.loads != loads:
-            return  # Meanwhile this node was reconfigured, or lost its identity. So the rows are outdated.
-        if conf.generation < known.members.generation:
-            return  # Meanwhile a newer configuration came, with other addresses.
+        known_members = self.roster.known
+        loads = known_members.loads
+        if informed_names := _refused(known_members.dropped, cluster_view, identity):
+            await node_rows.forget_dropped(self.database, informed_names)
+        rows, dropped = await node_rows.rows(self.database)
+        if known_members.loads != loads:
+            return  # The rows are outdated: this node was reconfigured or lost its identity during the query.
+        if conf.generation < known_members.members.generation:
+            return  # A newer configuration, with different addresses, arrived during the query.
         # A member that controller.conf has never listed is reached at the address in its row.
         names = {m.name for m in cluster_view.members}
-        in_rows = {r.controller_id: r.address for r in rows if r.name in names and r.address}
-        addresses = {**in_rows, **self.roster.addresses}
-        current = {
+        row_addresses = {r.controller_id: r.address for r in rows if r.name in names and r.address}
+        addresses = {**row_addresses, **self.roster.addresses}
+        current_members = {
             m.name: Known(controller_of(m.name), m.name, addresses.get(controller_of(m.name), ""), str(m.role))
             for m in cluster_view.members
         }
-        if not current:
+        if not current_members:
             return
-        # Keep remembering a former member, unless its controller has joined again with a new node (left out of
-        # `earlier`) or has departed (left out of `unclear`).
-        joining = [Known(r.controller_id, r.name, r.address) for r in rows if r.name not in current]
-        joined = {k.controller_id for k in current.values()}
-        earlier = [
-            k for k in known.members.known if not k.dropped and (k.name in current or k.controller_id not in joined)
+        # Keep remembering a former member, unless its controller has rejoined with a new node (omitted from
+        # `previous_members`) or has departed (omitted from `possible_members`).
+        joining = [Known(r.controller_id, r.name, r.address) for r in rows if r.name not in current_members]
+        joined_ids = {k.controller_id for k in current_members.values()}
+        previous_members = [
+            k
+            for k in known_members.members.known
+            if not k.dropped and (k.name in current_members or k.controller_id not in joined_ids)
         ]
-        listed = {k.controller_id for k in (*left_behind, *current.values())}
-        unclear = [k for k in (*earlier, *joining) if k.controller_id not in conf.departed]
-        if conf.has_rule(Rule.FORGET_UNLISTED_ADDRESSES):  # A mistyped entry of `members` is not asked forever.
-            wanted = {*listed, *conf.db_bind_addresses, *(k.controller_id for k in unclear)}
-            addresses = {i: a for i, a in addresses.items() if i in wanted}
-        others = [r for r in rows if r.controller_id != identity.controller_id]
-        recorded = max((r.generation for r in others), default=0)
-        known.save(
-            recorded=recorded,
-            recorded_by=tuple(r.controller_id for r in others if r.generation == recorded),
-            known=merge_known(unclear, [*left_behind, *current.values()]),
-            role=current[identity.name].role if identity.name in current else known.members.role,
-            closed=self._closed_for_good(),
-            addresses={i: a for i, a in addresses.items() if i in listed or i not in conf.departed},
+        listed_ids = {k.controller_id for k in (*dropped, *current_members.values())}
+        possible_members = [k for k in (*previous_members, *joining) if k.controller_id not in conf.departed]
+        if conf.has_rule(Rule.FORGET_UNLISTED_ADDRESSES):  # Do not poll a mistyped entry of `members` forever.
+            retained_ids = {*listed_ids, *conf.db_bind_addresses, *(k.controller_id for k in possible_members)}
+            addresses = {i: a for i, a in addresses.items() if i in retained_ids}
+        other_rows = [r for r in rows if r.controller_id != identity.controller_id]
+        max_generation = max((r.generation for r in other_rows), default=0)
+        known_members.save(
+            recorded=max_generation,
+            recorded_by=tuple(r.controller_id for r in other_rows if r.generation == max_generation),
+            known=merge_known(possible_members, [*dropped, *current_members.values()]),
+            role=current_members[identity.name].role
+            if identity.name in current_members
+            else known_members.members.role,
+            closed=self._committed_closed_index(),
+            addresses={i: a for i, a in addresses.items() if i in listed_ids or i not in conf.departed},
         )
         if not cluster_view.leading:
             return
-        # A leader may have removed a member, and died before it deleted the member's row. So delete such rows here.
-        # They would block each schema patch that needs a newer version, and clients would still get the old address.
+        # A leader may have crashed after removing a member but before deleting its row, so delete such rows here. They
+        # would block every schema patch that needs a newer version, and clients would keep getting the old address.
         for row in rows:
-            if row.controller_id in conf.departed and row.name not in current:
+            if row.controller_id in conf.departed and row.name not in current_members:
                 await node_rows.delete(self.database, row.name)
                 log.info("deleted the row that departed member %s left behind", row.name)
 
 
-def _is_final(error: Exception | None) -> bool:
+def _is_permanent(error: Exception | None) -> bool:
     return isinstance(error, errors.Refused) and not isinstance(error, errors.LATER)
 
 
 def _refused(dropped: Iterable[Known], cluster_view: ClusterView, identity: Identity) -> list[str]:
-    """Return the raft names of the `dropped` members whose answers show that they know the new epoch."""
+    """Return the raft names of the `dropped` members whose responses show that they know of the new epoch."""
     return [
         known.name
         for known in dropped

@@ -1,4 +1,4 @@
-"""Keeps what this controller knows about all controllers: controller.conf, members.json, and their addresses."""
+"""Tracks what this controller knows about all controllers: controller.conf, members.json, and their addresses."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 
 class Roster:
-    """Gives `advertisement` the configuration and the addresses whenever they change."""
+    """Passes the configuration and the addresses to `advertisement` whenever they change."""
 
     def __init__(self, conf_file: Path, known: KnownMembers, advertisement: Advertisement, dialer: Dialer) -> None:
         self.known = known
@@ -32,15 +32,15 @@ class Roster:
 
     @property
     def conf(self) -> ControllerConf | None:
-        """Return the last good configuration, with the ids and addresses that this node has learned since."""
+        """Return the last valid configuration, with the ids and addresses that this node has learned since."""
         return self._conf
 
     @property
     def listed(self) -> Mapping[str, str]:
         """Return the addresses in the file, by the members' real ids."""
-        written = self._reader.conf
-        unmoved = msgspec.structs.replace(self.known.members, moved={})
-        return {} if written is None else member_list.corrected(written, unmoved).db_bind_addresses
+        file_conf = self._reader.conf
+        without_moves = msgspec.structs.replace(self.known.members, moved={})
+        return {} if file_conf is None else member_list.corrected(file_conf, without_moves).db_bind_addresses
 
     @property
     def conf_problem(self) -> str | None:
@@ -58,7 +58,7 @@ class Roster:
         self.update_addresses()
 
     def read_conf(self) -> bool:
-        """Read controller.conf. Return whether it has changed, and a good configuration is in force."""
+        """Read controller.conf. Return True if it has changed and a valid configuration is in effect."""
         if not self._reader.read():
             return False
         if self._reader.problem is not None:
@@ -66,54 +66,59 @@ class Roster:
         if self._reader.conf is None:
             return False
         conf = member_list.corrected(self._reader.conf, self.known.members)
-        listed = self.listed
+        listed_addresses = self.listed
         log.info("configuration generation %d: %s", conf.generation, conf.db_bind_addresses)
-        before = self.known.members
-        has_run = self._advertisement.identity is not None and before.generation > 0
-        must_hear = has_run and conf.has_rule(Rule.AWAIT_NEW_MEMBERS)
-        # A command adds a member to this very cluster, so this node need not hear from it before it starts.
-        known = {*before.addresses, *(conf.changes.members if conf.changes is not None else ())}
-        added = [i for i in conf.others if must_hear and i not in known]
-        addresses = {**before.addresses, **conf.db_bind_addresses}
-        moved = {i: move for i, move in before.moved.items() if listed.get(i) == move.listed}
-        self.known.save(generation=conf.generation, moved=moved, addresses=addresses, unheard=(*before.unheard, *added))
+        previous = self.known.members
+        has_run = self._advertisement.identity is not None and previous.generation > 0
+        awaits_new_members = has_run and conf.has_rule(Rule.AWAIT_NEW_MEMBERS)
+        # A member added by a command is known to join this cluster, so this node can start without hearing from it.
+        known_ids = {*previous.addresses, *(conf.changes.members if conf.changes is not None else ())}
+        added_ids = [i for i in conf.others if awaits_new_members and i not in known_ids]
+        addresses = {**previous.addresses, **conf.db_bind_addresses}
+        moves = {i: move for i, move in previous.moved.items() if listed_addresses.get(i) == move.listed}
+        self.known.save(
+            generation=conf.generation, moved=moves, addresses=addresses, unheard=(*previous.unheard, *added_ids)
+        )
         self.update_addresses()
         return True
 
     def update_addresses(self) -> None:
         members = self.known.members
-        written = self._reader.conf
-        corrected = None if written is None else member_list.corrected(written, members)
-        if corrected != self._conf:
-            self._conf = corrected
-        earlier = {k.controller_id: k.address for k in members.known if k.address}
+        file_conf = self._reader.conf
+        conf = None if file_conf is None else member_list.corrected(file_conf, members)
+        if conf != self._conf:
+            self._conf = conf
+        node_addresses = {k.controller_id: k.address for k in members.known if k.address}
         self._advertisement.use_configuration(
-            self.conf, {**earlier, **members.addresses}, (k.name for k in members.known)
+            self.conf, {**node_addresses, **members.addresses}, (k.name for k in members.known)
         )
 
     def remember_answers(self, answers: Mapping[str, Answer]) -> None:
-        """Record which listed controllers have answered, and which are of another cluster. Silence changes nothing.
+        """Record which listed controllers have responded, and which belong to another cluster.
 
-        Otherwise a machine that once ran alone would start while the real cluster restarts.
+        Silence does not clear these marks. If it did, a machine that once ran alone would start while the real cluster
+        was restarting.
         """
         if (conf := self.conf) is None:
             return
-        marked = self.known.members.foreign
+        previous_foreign = self.known.members.foreign
         foreign = tuple(
-            i for i in conf.others if (self._advertisement.is_foreign(answers[i]) if i in answers else i in marked)
+            i
+            for i in conf.others
+            if (self._advertisement.is_foreign(answers[i]) if i in answers else i in previous_foreign)
         )
         unheard = tuple(i for i in self.known.members.unheard if i not in answers)
-        if (foreign, unheard) != (marked, self.known.members.unheard):
+        if (foreign, unheard) != (previous_foreign, self.known.members.unheard):
             self.known.save(foreign=foreign, unheard=unheard)
 
     def remember_move(self, controller_id: str, address: str) -> None:
-        """Reach this controller at `address`, until it moves again or the file gives it another address."""
+        """Use `address` for this controller until it moves again or the file gives it another address."""
         members = self.known.members
-        listed = self.listed.get(controller_id, address)
-        moved = {i: move for i, move in members.moved.items() if i != controller_id}
-        if address != listed:
-            moved[controller_id] = Move(listed, address)
-        self.known.save(moved=moved, addresses={**members.addresses, controller_id: address})
+        listed_address = self.listed.get(controller_id, address)
+        moves = {i: move for i, move in members.moved.items() if i != controller_id}
+        if address != listed_address:
+            moves[controller_id] = Move(listed_address, address)
+        self.known.save(moved=moves, addresses={**members.addresses, controller_id: address})
         self.update_addresses()
 
     def remember_alias(self, address: str, controller_id: str) -> None:
@@ -129,7 +134,7 @@ class Roster:
     def remember_unlisted(self, controller_id: str, address: str, generation: int) -> None:
         """Remember a controller that joins at this generation, although controller.conf does not list it.
 
-        Call this before the node is added. Raft must be able to dial it. And from then on, the outdated file must not
+        Call this before the node is added: raft must be able to dial it, and from then on the outdated file must not
         count as proof that this node is the last one.
         """
         addresses = {**self.known.members.addresses, controller_id: address}

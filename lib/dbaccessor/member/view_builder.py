@@ -1,4 +1,4 @@
-"""Collects what the node and the other members have last said into a `ClusterView`."""
+"""Combines the latest reports from the local node and the other members into a `ClusterView`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dbaccessor.network.dial import Dialer
 
 @dataclass(frozen=True, kw_only=True)
 class ViewBuilder:
-    """Builds views from the answers that are already there. It sends no question. Use this on the worker's loop."""
+    """Builds views from the responses already received, without sending requests. Use it on the worker's loop."""
 
     advertisement: Advertisement
     dialer: Dialer
@@ -26,7 +26,7 @@ class ViewBuilder:
 
     def build(self) -> ClusterView:
         peers = self.peers
-        # The other members hear of a new leader within one heartbeat.
+        # The other members learn of a new leader within one heartbeat.
         leader_known_at = self.node.leader_since + self.dialer.timing.heartbeat_seconds
         return ClusterView(
             identity=self.advertisement.identity,

@@ -19,10 +19,10 @@ from dbaccessor.support import decoding, files
 
 log = logging.getLogger(__name__)
 
-# A file in the state directory. A process exits right after it hands over leadership, so the next reports the result.
+# A file in the state directory. A process exits right after a handover, so its successor reports the result.
 LAST_HANDOVER = "last-handover.json"
-_CAUSES = ("listen", "certificate", "disk")
-_DISTRUST = "certificate of"
+_ROOT_CAUSE_TOPICS = ("listen", "certificate", "disk")
+_DISTRUST_TOPIC = "certificate of"
 
 
 @dataclass
@@ -63,15 +63,15 @@ class StatusRecord:
     def decided(
         self, action: actions.Action, problems: Problems, *, leader: bool, running: bool, announced: bool
     ) -> None:
-        """Record a decision and the problems. "serving" requires `announced`: the node is listed in the database."""
+        """Record a decision and the current problems. "serving" requires `announced`: the node's row is written."""
         wait = action if isinstance(action, actions.Wait) else getattr(action, "notice", None)
         local_problems = problems.local()
         waits = problems.waits()
         # Do not report a missing leader if this machine's own address or certificate may be what cuts it off.
         if wait is not None and not (local_problems and wait.topic == "leader"):
             waits.insert(0, (wait.topic, wait.reason, wait.remedy))
-        # Some reports show only the first wait. So put problems of this machine first: they may cause the other waits.
-        self.show(sorted(waits, key=lambda each: each[0] not in _CAUSES))
+        # Some reports show only the first wait, so put local problems first: they may be causing the other waits.
+        self.show(sorted(waits, key=lambda entry: entry[0] not in _ROOT_CAUSE_TOPICS))
         if local_problems and not (running and leader):
             self.set_state("waiting", local_problems[0][1])
         elif isinstance(action, actions.Wait):
@@ -85,8 +85,8 @@ class StatusRecord:
             elif announced:
                 self.set_state("serving", action.reason)
             else:
-                writes = problems.registry or "registering this member in the database"
-                self.set_state("starting", writes if leader else action.reason)
+                registration = problems.registry or "registering this member in the database"
+                self.set_state("starting", registration if leader else action.reason)
 
     def record_leader(self, leader: str) -> None:
         """Record the current leader, "" for none. If the same leader returns after a gap, do not count a change."""
@@ -95,7 +95,7 @@ class StatusRecord:
             self._leader = leader
 
     def handed_over(self, handover: Handover) -> None:
-        """Record how a handover ended, and save that for the next process."""
+        """Record the result of a handover, and save it for the next process."""
         self._handover = msgspec.structs.replace(handover, at=stamp(time.time()))
         try:
             files.replace(self._handover_file, msgspec.json.encode(self._handover) + b"\n")
@@ -112,20 +112,20 @@ class StatusRecord:
             return None
 
     def show(self, waits: Iterable[tuple[str, str, str]]) -> None:
-        """Replace the status's `waits` with these (topic, reason, remedy). A topic that remains keeps its `since`."""
-        fresh = {}
+        """Replace the status's `waits` with these (topic, reason, remedy) tuples. A topic keeps its `since`."""
+        new_waits = {}
         for topic, reason, remedy in waits:
-            before = self._waits.get(topic)
-            if before is None and topic.startswith(_DISTRUST):  # This usually needs an operator.
+            previous = self._waits.get(topic)
+            if previous is None and topic.startswith(_DISTRUST_TOPIC):  # This usually needs an operator.
                 log.warning("%s; %s", reason, remedy)
             else:
-                log.log(logging.INFO if before is None else logging.DEBUG, "waiting (%s): %s", topic, reason)
-            since = before.since if before is not None else stamp(time.time())
-            fresh[topic] = Wait(for_=topic, since=since, reason=reason, remedy=remedy)
-        self._waits = fresh
+                log.log(logging.INFO if previous is None else logging.DEBUG, "waiting (%s): %s", topic, reason)
+            since = previous.since if previous is not None else stamp(time.time())
+            new_waits[topic] = Wait(for_=topic, since=since, reason=reason, remedy=remedy)
+        self._waits = new_waits
 
     def section(self) -> Status:
-        """Return a status that has only what is recorded here."""
+        """Return a Status with only the fields that are recorded here."""
         return Status(
             state=self.state,
             reason=self._reason,
@@ -139,22 +139,21 @@ class StatusRecord:
 
 @dataclass(frozen=True)
 class Problems:
-    """Problems that the latest decision does not report. "", None and an empty mapping mean: no problem."""
+    """Problems that the latest decision does not report. An empty value means that there is no problem."""
 
     listen: CannotListen | None
     disk: Fault | None
     certificate: BadCredentials | None
     distrusted: Mapping[str, str]
     registry: str = ""
-    # Why this node needs a restart, and why it cannot do it.
+    # Why this node needs a restart, and what prevents it.
     restart: str | None = None
-    # True if this controller cannot use its address or its certificate. Then the other controllers may seem silent
-    # although they run.
+    # True if this controller cannot use its address or its certificate, so that running peers may appear to be silent.
     unreachable: bool = False
-    # The waits for members whose addresses do not lead to them.
+    # The waits for members that cannot be reached at their addresses.
     addresses: tuple[tuple[str, str, str], ...] = ()
     trust_remedy: str = remedies.CHARM.trust
-    unparsed: str | None = None  # Why the proxy has ended a raft connection (`Terms.unparsed`).
+    unparsed: str | None = None  # Why the proxy closed a raft connection (`Terms.unparsed`).
 
     def local(self) -> list[tuple[str, str, str]]:
         """Return (topic, reason, remedy) for each local problem that can cut this controller off from its peers."""
@@ -177,7 +176,9 @@ class Problems:
         if self.restart:
             waits.append(("restart", self.restart, "fix the cause; the node will then restart automatically"))
         for controller_id, problem in self.distrusted.items():
-            waits.append((f"{_DISTRUST} {controller_id}", f"member {controller_id}: {problem}", self.trust_remedy))
+            waits.append(
+                (f"{_DISTRUST_TOPIC} {controller_id}", f"member {controller_id}: {problem}", self.trust_remedy)
+            )
         waits += self.addresses
         if self.registry:
             remedy = "the member retries automatically and will serve once it is registered"
@@ -186,5 +187,5 @@ class Problems:
 
 
 def stamp(seconds: float) -> str:
-    """Return a time in seconds since 1970 as ISO 8601 in UTC."""
+    """Format a Unix timestamp as ISO 8601 in UTC."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))

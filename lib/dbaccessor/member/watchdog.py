@@ -1,10 +1,10 @@
-"""Ends a member that burns CPU time without a turn of one of its two loops, so that it is started again.
+"""Kills a member that is using CPU time while one of its two loops is stuck, so that it gets restarted.
 
-Such a member answers nothing, but keeps its directory and its port. The event loop may be stuck behind a call that
-holds the GIL, so a `CpuTimer` guards it. The event loop in turn watches the loop of libdqlite.
+Such a member responds to nothing, but still holds its directory and its port. The event loop may be stuck in a call
+that holds the GIL, so a `CpuTimer` guards it. The event loop in turn watches libdqlite's loop.
 
-Only CPU time counts, so a member survives any pause. The watchdog rests while the node does not run, because loading
-and repairing data take as long as they take.
+Only CPU time counts, so a member survives any pause. The watchdog is suspended while the node is not running, because
+loading and repairing data can take arbitrarily long.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ from dbaccessor.support import ticks
 log = logging.getLogger(__name__)
 
 MIN_SECONDS = 30.0
-# All databases are in memory, and a snapshot or a commit takes a few seconds for each GiB in one turn.
+# All databases are in memory, and a snapshot or a commit takes a few seconds per GiB in a single loop iteration.
 _SECONDS_PER_GIB = 60.0
 _POLL_SECONDS = 1.0
-# The question to a busy node stays open. A series of short ones would all fail on a node whose turns are merely long.
+# Keep one request open to a busy node. A series of short ones would all fail if its iterations were merely slow.
 _ANSWER_SECONDS: Final = 24 * 3600.0
 # Older libraries may run statements in their loop, and a statement may take minutes.
 _STATEMENTS_IN_THREADS: Final = (1, 18, 4)
@@ -43,7 +43,7 @@ _timer: CpuTimer | None = None
 
 
 def enable() -> None:
-    """Let the watchdog end this process. Call this only in a process that exists for its member."""
+    """Allow the watchdog to kill this process. Call this only in a process that is dedicated to its member."""
     global _timer
     try:
         _timer = _timer or CpuTimer(_STUCK_EVENT_LOOP)
@@ -52,13 +52,13 @@ def enable() -> None:
 
 
 def rest() -> None:
-    """Call this when the node stops. The watchdog goes on when a node runs again."""
+    """Suspend the watchdog when the node stops. It resumes when a node is running again."""
     if _timer is not None:
         _timer.cancel()
 
 
 class Watchdog:
-    """Ends the process if one of its loops spins.
+    """Kills the process if one of its loops spins.
 
     `node` returns the running node, or None. Does nothing unless `enable` was called.
     """
@@ -71,19 +71,19 @@ class Watchdog:
         if _timer is None:
             return
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._postpone(_timer))
+            group.create_task(self._keep_resetting(_timer))
             if native.load().version_info >= _STATEMENTS_IN_THREADS:
                 group.create_task(self._watch_nodes())
 
-    async def _postpone(self, timer: CpuTimer) -> None:
+    async def _keep_resetting(self, timer: CpuTimer) -> None:
         # Queries keep other cores busy while the event loop sleeps, or waits for the disk.
         spare_seconds = 2 * _POLL_SECONDS * len(os.sched_getaffinity(0))
         while True:
-            began = time.monotonic()
-            used_seconds = time.process_time()
+            started_at = time.monotonic()
+            cpu_seconds_before = time.process_time()
             await ticks.next_tick(_POLL_SECONDS)
-            busy_cores = (time.process_time() - used_seconds) / (time.monotonic() - began)
-            with contextlib.suppress(OSError):  # No descriptor is free.
+            busy_cores = (time.process_time() - cpu_seconds_before) / (time.monotonic() - started_at)
+            with contextlib.suppress(OSError):  # No file descriptor is available.
                 self._limit_seconds = max(self._limit_seconds, MIN_SECONDS + _SECONDS_PER_GIB * _resident_gib())
             if self._node() is not None:
                 timer.start(self._limit_seconds * max(1, busy_cores) + spare_seconds)
@@ -92,29 +92,29 @@ class Watchdog:
         while True:
             await ticks.next_tick(_POLL_SECONDS)
             if (node := self._node()) is not None and (clock := native.load().guards.loop_clock) is not None:
-                with contextlib.suppress(OSError):  # The clock is that of a node that has stopped.
+                with contextlib.suppress(OSError):  # The clock belongs to a node that has stopped.
                     await self._watch_node(node, clock)
 
     async def _watch_node(self, node: LocalNode, clock: int) -> None:
-        """Return at the next sign of life from the node's loop, whose CPU time `clock` counts."""
-        began = time.clock_gettime(clock)
+        """Return at the next sign of life from the node's loop. `clock` measures that loop's CPU time."""
+        baseline_seconds = time.clock_gettime(clock)
         guards = native.load().guards
         openings = guards.openings
-        question: asyncio.Task[None] | None = None
+        probe: asyncio.Task[None] | None = None
         try:
-            # A node applies a long log in one turn, but it opens a connection at least for each checkpoint.
-            while self._node() is node and guards.openings == openings and not (question and question.done()):
-                used_seconds = time.clock_gettime(clock) - began
-                if question is None and used_seconds > _POLL_SECONDS:
-                    question = asyncio.create_task(_ask(node))
-                    began += used_seconds
+            # A node applies a long log in one iteration, but it opens a connection at least once per checkpoint.
+            while self._node() is node and guards.openings == openings and not (probe and probe.done()):
+                used_seconds = time.clock_gettime(clock) - baseline_seconds
+                if probe is None and used_seconds > _POLL_SECONDS:
+                    probe = asyncio.create_task(_ask(node))
+                    baseline_seconds += used_seconds
                 elif used_seconds > self._limit_seconds:
-                    _end(used_seconds)
+                    _kill_process(used_seconds)
                 await ticks.next_tick(_POLL_SECONDS)
         finally:
-            if question is not None:
-                question.cancel()
-                await asyncio.wait({question})
+            if probe is not None:
+                probe.cancel()
+                await asyncio.wait({probe})
 
 
 async def _ask(node: LocalNode) -> None:
@@ -128,8 +128,8 @@ def _resident_gib() -> float:
     return pages * os.sysconf("SC_PAGE_SIZE") / (1 << 30)
 
 
-def _end(used_seconds: float) -> NoReturn:
-    """Write to stderr, because the log of a member of `connect` reaches its programs only in a later turn."""
+def _kill_process(used_seconds: float) -> NoReturn:
+    """Exit with a message on stderr. The log of a `connect` member would only be forwarded in a later iteration."""
     message = (
         f"the watchdog is killing this member because libdqlite has used {used_seconds:.0f} s of CPU time without"
         " returning to its loop; look for a statement that takes that long to compile, such as one on deeply nested"

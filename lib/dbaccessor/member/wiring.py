@@ -1,4 +1,4 @@
-"""Creates the parts of a worker, and gives each part the others that it needs. Nothing here runs or decides."""
+"""Creates the parts of a worker and connects them. Nothing here runs or makes decisions."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ from dbaccessor.status import Workers
 class Parts:
     """The parts of one worker. `Worker` describes the arguments. Create this on the worker's loop.
 
-    The parts are created from the bottom up. A part that needs a later one gets a lambda or a method of this class.
+    The parts are created bottom-up. A part that depends on a later one is given a lambda or a method of this class.
     """
 
     def __init__(
@@ -70,7 +70,7 @@ class Parts:
         workers: Callable[[], Workers],
     ) -> None:
         self._loop = asyncio.get_running_loop()
-        self.wake = asyncio.Event()  # Makes the worker decide at once.
+        self.wake = asyncio.Event()  # Triggers the worker's next step immediately.
         self.store = Store(state_dir)
         self.disk = Disk(state_dir)
         self.departure = Departure()
@@ -93,7 +93,7 @@ class Parts:
         self.background = self._create_background()
 
     def _create_network(self, raft_guards: guards.Guards) -> None:
-        """Create the connections, and what this member says and hears on them."""
+        """Create the transport, and the parts that handle the state exchanged over it."""
         self.dialer, self.proxy, self.raft_dialer = transport.create(
             on_request=self._handle_membership_request,
             on_hello=lambda hello: self.peer_news.record_hello(hello),
@@ -118,7 +118,7 @@ class Parts:
         )
 
     def _create_peers(self) -> None:
-        """Create the parts that know the other members."""
+        """Create the parts that track the other members."""
         self.peers: PeerWatch = PeerWatch(self.dialer, self.dialer.others, self.wake.set)
         self.roster = Roster(
             conf_file=self.store.state_dir / FILE_NAME,
@@ -194,7 +194,7 @@ class Parts:
         )
 
     def _create_steps(self, start_permit: StartPermit, workers: Callable[[], Workers]) -> None:
-        """Create the parts that look and act in each step of the loop, and the commands between the steps."""
+        """Create the parts that observe and act in each step of the loop, and the commands that run between steps."""
         self.monitor = Monitor(
             store=self.store,
             disk=self.disk,
@@ -277,7 +277,7 @@ class Parts:
         )
 
     def _create_background(self) -> tuple[Watch, ...]:
-        """Return the parts that run beside the worker's loop, each in a task of its own."""
+        """Return the parts that run concurrently with the worker's loop, each in its own task."""
         return (
             self.peers,
             self.addresses,
@@ -300,6 +300,6 @@ class Parts:
         return None if identity is None else identity.epoch
 
     async def _handle_membership_request(self, request: MembershipRequest) -> Outcome:
-        """Carry out the request on the worker's loop. The proxy calls this on its own loop."""
+        """Handle the request on the worker's loop. The proxy calls this on its own loop."""
         future = asyncio.run_coroutine_threadsafe(self.membership.handle(request), self._loop)
         return await asyncio.wrap_future(future)

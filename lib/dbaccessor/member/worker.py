@@ -1,14 +1,14 @@
-"""The worker that owns this controller's Dqlite node. It looks, decides, acts, and looks again.
+"""The worker that owns this controller's Dqlite node. It repeatedly observes, decides and acts.
 
-One loop makes all changes to the node. It reads controller.conf, looks (`dbaccessor.member.monitor`), asks `decide`
-(`dbaccessor.member.policy.decide`), and carries out the one Action that `decide` returns
-(`dbaccessor.member.executor`). Commands from outside run between two steps of the loop (`dbaccessor.member.commands`).
+A single loop makes all changes to the node. It reads controller.conf, observes the cluster
+(`dbaccessor.member.monitor`), calls `decide` (`dbaccessor.member.policy.decide`), and executes the resulting Action
+(`dbaccessor.member.executor`). External commands run between steps of the loop (`dbaccessor.member.commands`).
 
-Other tasks run at the same time, and stop the node only through a command. They poll the other controllers, keep
-records about members, do the leader's duties, report news to the charm, and watch the write-ahead log. Dqlite's role
-manager runs among them. The proxy has its own thread.
+Other tasks run concurrently, and can stop the node only through a command. They poll the other controllers, maintain
+the member records, perform the leader's duties, manage roles, notify the charm, and watch the write-ahead log. The
+proxy has its own thread.
 
-`dbaccessor.member.wiring` creates all these parts. To end the worker, call `commands.stop`, and then cancel `run`.
+`dbaccessor.member.wiring` creates all these parts. To stop the worker, call `commands.stop`, and then cancel `run`.
 """
 
 from __future__ import annotations
@@ -50,8 +50,8 @@ class Worker:
     """Owns the Dqlite node of one state directory. Create this object on the event loop on which it will run.
 
     `application` is the version of the program that embeds this package. Each controller writes its version into the
-    database, where the others read it. The attribute `databases` holds the cluster's databases, and `commands` carries
-    out what operators and the service manager want. For `start_permit` see `dbaccessor.state.start_permit`.
+    database, where the others read it. The attribute `databases` holds the cluster's databases, and `commands` runs
+    commands from operators and the service manager. For `start_permit` see `dbaccessor.state.start_permit`.
     `request_hook` asks the charm to run a hook. `workers` returns the state of the program's own workers.
     """
 
@@ -106,24 +106,24 @@ class Worker:
             await ticks.next_tick(_TICK_SECONDS, parts.wake)
 
     async def _step_guarded(self) -> None:
-        """Do one step. After an error of the disk or the network, show the error in the status, and try again later."""
-        waiting = self._loop.time() < self._retry_at
+        """Run one step. After a disk or network error, report the error in the status and retry later."""
+        is_backing_off = self._loop.time() < self._retry_at
         try:
-            if waiting:
+            if is_backing_off:
                 await self._poll()
             else:
                 await self._step()
         except (errors.DbAccessorError, OSError, TimeoutError) as error:
-            if not waiting:  # Only a failed step postpones the retry; a failed `poll` does not.
+            if not is_backing_off:  # Only a failed step postpones the retry; a failed `poll` does not.
                 self._retry_at = self._loop.time() + _RETRY_SECONDS
             record = self.parts.status_record
-            sentence = f"{record.state}: {str(error) or type(error).__name__}"
+            reason = f"{record.state}: {str(error) or type(error).__name__}"
             # Show the known problems too: one of them, such as a full disk, may be the cause.
-            retry = ("retry", sentence, f"retrying every {_RETRY_SECONDS:g} s")
+            retry = ("retry", reason, f"retrying every {_RETRY_SECONDS:g} s")
             record.show([*self._problems().waits(), retry])
 
     async def _step(self) -> None:
-        """Look, decide and act, once."""
+        """Observe, decide and act once."""
         parts = self.parts
         if not parts.node.running and parts.store.journal() is not None:
             parts.executor.complete_change()
@@ -138,12 +138,12 @@ class Worker:
 
         view = parts.monitor.view(cluster_view, parts.executor.damage)
         blocked_restart = None
-        if (why := parts.monitor.restart_reason) and not parts.listening.unreachable:
+        if (restart_reason := parts.monitor.restart_reason) and not parts.listening.unreachable:
             obstacle = decide.restart_problem(view)
             if not obstacle:
-                await self._begin_restart(why)
+                await self._begin_restart(restart_reason)
                 return
-            blocked_restart = f"{why}; the node cannot restart: {obstacle}"
+            blocked_restart = f"{restart_reason}; the node cannot restart: {obstacle}"
 
         action = decide.decide(view)
         parts.status_record.decided(
@@ -170,15 +170,15 @@ class Worker:
         return cluster_view
 
     async def _keep_node_stopped(self, wait: actions.Wait) -> None:
-        """Run no node, because this process has the wrong id, or because another process is this member."""
+        """Keep the node stopped, because this process has the wrong id or another process is this member."""
         if self.parts.node.running:
             log.error("%s; stopping the node", wait.reason)
             await self.parts.executor.stop_node()
         self.parts.status_record.decided(wait, self._problems(), leader=False, running=False, announced=False)
 
-    async def _begin_restart(self, why: str) -> None:
+    async def _begin_restart(self, cause: str) -> None:
         """Stop the node. The next step starts it again."""
-        reason = f"{why}; restarting the node from its log"
+        reason = f"{cause}; restarting the node from its log"
         log.warning("%s", reason)
         self.parts.status_record.set_state("starting", reason)
         await self.parts.executor.stop_node()
@@ -188,7 +188,7 @@ class Worker:
         parts = self.parts
         if isinstance(action, actions.Wait | actions.Serve):
             return
-        # To an unreachable member, the others may only seem silent. So it may stop its node, but does nothing else.
+        # If this member is unreachable, its peers may only appear silent, so the only safe actions stop the node.
         if parts.listening.unreachable and not isinstance(action, actions.PutAside | actions.Supersede):
             return
         log.info("%s: %s", type(action).__name__.lower(), action.reason)
@@ -205,7 +205,7 @@ class Worker:
             addresses=self.parts.addresses.waits(),
         )
 
-    # The loop ends here. The rest is for the program that embeds the worker.
+    # The remaining methods are for the program that embeds the worker.
 
     def nudge(self) -> None:
         """Read the configuration file now. Any thread may call this."""
@@ -213,7 +213,7 @@ class Worker:
         self._loop.call_soon_threadsafe(self.parts.wake.set)
 
     async def survey(self) -> ClusterView:
-        """Ask all other controllers now, and return how the cluster looks."""
+        """Poll all other controllers now, and return the resulting view of the cluster."""
         await self.parts.peers.round()
         return self.parts.cluster_view()
 
@@ -259,22 +259,22 @@ class Worker:
     @property
     def is_member(self) -> bool:
         """Return whether this node is a member of its cluster, as far as it knows."""
-        current = self.identity
-        member = current is not None and current.state == "member" and current.superseded is None
-        return member and not self.parts.cluster_view().removed
+        identity = self.identity
+        has_joined = identity is not None and identity.state == "member" and identity.superseded is None
+        return has_joined and not self.parts.cluster_view().removed
 
     @property
     def state(self) -> str:
-        """Return the state that the status document names: "serving" when the databases can be used."""
+        """Return the state shown in the status document. It is "serving" when the databases can be used."""
         return self.parts.status_record.state
 
     @property
     def stuck(self) -> bool:
-        """Return whether a call into libdqlite hangs. If so, the program should exit without waiting for it."""
+        """Return whether a call into libdqlite is hanging. If so, the program should exit without waiting for it."""
         return self.parts.node.stuck
 
     def running_node(self) -> tuple[Identity, Terms] | None:
-        """Return the identity that the node has started with, and its terms. None while it does not run."""
+        """Return the identity that the node was started with and its terms, or None if it is not running."""
         node = self.parts.node
         return (node.identity, node.terms) if node.running and node.identity and node.terms else None
 

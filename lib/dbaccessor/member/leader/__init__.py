@@ -1,1 +1,1 @@
-"""Does what only the leader of the cluster does: adds and removes members."""
+"""The work that only the cluster's leader does: adding and removing members."""

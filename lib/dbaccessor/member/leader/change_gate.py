@@ -1,13 +1,13 @@
-"""Sends every change of members or roles to the local node, and only when raft allows it. No other module can.
+"""Sends membership and role changes to the local node once raft allows them. No other module sends such changes.
 
-A leader may change the members only after it has committed an entry of its own term, and only one at a time. Otherwise
-two lists of members can have majorities with no common member. The engine refuses such a change, and this module waits
-until it is allowed:
+A leader may change the membership only after it has committed an entry in its own term, and only one change at a time.
+Otherwise two member lists could have majorities with no member in common. The engine rejects a premature change, and
+this module waits until it is allowed:
 
 1. The node runs an empty statement. A new leader first appends a barrier entry, and runs no statement before it has
    applied that entry. The statement takes no lock and changes no page.
-2. The node gets the change. It counts as under way until the node answers, because a request can wait in the socket for
-   any time.
+2. The change is sent to the node. It counts as in progress until the node responds, because a request can wait in the
+   socket indefinitely.
 
 A distribution's libdqlite does not check the term. `dbaccessor.unpatched.raft_guards` keeps both steps within
 one term there.
@@ -30,9 +30,9 @@ _ANSWER_SECONDS = 5.0
 
 
 class ChangeGate:
-    """Sends changes of members and roles to the local node, once it has committed an entry of its term.
+    """Sends membership and role changes to the local node, once it has committed an entry in its term.
 
-    `connect` returns a new connection to the local node, whose deadline limits the wait for the term's first commit.
+    `connect` returns a new connection to the local node. Its deadline limits the wait for the term's first commit.
 
     Each change raises NotReady, NotLeader or Refused if nothing was changed, and Indefinite if that is unknown.
     """
@@ -40,11 +40,11 @@ class ChangeGate:
     def __init__(self, connect: Callable[[], Awaitable[Connection]]) -> None:
         self._connect = connect
         self._proving = False
-        # Waits for the answer to the latest change, also after the caller has given up. Ends when the node stops.
+        # Awaits the response to the latest change, even after the caller has given up. Ends when the node stops.
         self._answer: asyncio.Task[wire.Empty] | None = None
 
     def is_changing(self) -> bool:
-        """Return whether a change is under way. Any thread may call this."""
+        """Return whether a change is in progress. Any thread may call this."""
         return self._proving or (self._answer is not None and not self._answer.done())
 
     async def members(self) -> tuple[Member, ...]:
@@ -73,8 +73,8 @@ class ChangeGate:
             connection = await self._connect()
             answer = self._answer = asyncio.create_task(connection.ask(request, wire.Empty, math.inf, changes=True))
             answer.add_done_callback(lambda _: connection.close())
-            # Read the error here: if no caller waits any more, asyncio would log a warning.
-            answer.add_done_callback(lambda done: done.cancelled() or done.exception())
+            # Retrieve the exception here, or asyncio would log a warning if no caller is still waiting.
+            answer.add_done_callback(lambda task: task.cancelled() or task.exception())
         finally:
             self._proving = False
         await asyncio.wait({answer}, timeout=_ANSWER_SECONDS)
@@ -91,5 +91,5 @@ class ChangeGate:
             try:
                 await connection.open_database(CONTROLLER)
                 await connection.still_leads()
-            except (errors.NotReady, errors.Refused) as error:  # 1.18.1 gives a failed barrier the code of a refusal.
+            except (errors.NotReady, errors.Refused) as error:  # 1.18.1 reports a failed barrier as a refusal.
                 raise errors.NotReady(f"the leader has not yet committed an entry in its term: {error}") from error

@@ -22,7 +22,7 @@ from dbaccessor.support import ticks
 log = logging.getLogger(__name__)
 
 _PAUSE_SECONDS = 0.5
-# A transfer of leadership takes effect within this time.
+# A leadership transfer takes effect within this time.
 _DEPOSE_SECONDS = 2.0
 # Within this time, the charm writes a new configuration on all units, except where the unit's agent is down.
 _OUTDATED_SECONDS = 5.0
@@ -30,7 +30,7 @@ _OUTDATED_SECONDS = 5.0
 
 @dataclass
 class LeaderDuties:
-    """Checks the members and the leader in rounds."""
+    """Periodically checks for departed members and an outdated leader."""
 
     membership: Membership
     roster: Roster
@@ -40,11 +40,12 @@ class LeaderDuties:
 
     def __post_init__(self) -> None:
         self._deposed_at = float("-inf")
-        # The time since which the leader's outdated configuration has kept a new node out. Infinity if it does not.
-        self._kept_out_since = math.inf
+        # When the leader's outdated configuration began to block a new node from joining. Infinity if it is not
+        # blocking.
+        self._join_blocked_since = math.inf
 
     async def run(self) -> None:
-        """Do the duties until cancelled. A failure is logged, and the next round tries again."""
+        """Run the checks until cancelled. A failure is logged, and retried in the next round."""
         while True:
             await ticks.next_tick(_PAUSE_SECONDS)
             try:
@@ -54,34 +55,36 @@ class LeaderDuties:
                 log.log(logging.DEBUG if self.disk.problem else logging.WARNING, "leader duties failed: %s", error)
 
     async def _take_leadership_over(self) -> None:
-        """Take leadership from a leader that refuses new nodes, because its controller.conf is no longer updated.
+        """Take over from a leader that refuses new nodes because its controller.conf is no longer being updated.
 
-        If the leader has departed for good, no charm updates that file any more: take over at once. If only the agent
-        of the leader's unit is down, take over after a new node has waited for some seconds.
-        Only a voter with a newer configuration takes leadership, so two voters cannot take it from each other in turn.
+        If the leader has departed, no charm will update that file again, so take over immediately. If only its unit
+        agent is down, take over once a new node has waited for a few seconds. Only a voter with a newer configuration
+        takes over, so leadership cannot bounce between two voters.
         """
         view = self.cluster_view()
-        clock = asyncio.get_running_loop().time()
+        now = asyncio.get_running_loop().time()
         identity = view.identity
         conf = self.roster.conf
         if identity is None or conf is None or view.leader in ("", identity.name) or view.local_role != "voter":
             return
         answer = view.leader_answer
-        waiting = view.alive - {m.dqlite_id for m in view.members}
-        behind = answer is not None and answer.generation < conf.generation
-        keeps_out = behind and any(i in conf.others and a.dqlite_id in waiting for i, a in view.answers.items())
-        self._kept_out_since = min(self._kept_out_since, clock) if keeps_out else math.inf
+        unjoined_ids = view.alive - {m.dqlite_id for m in view.members}
+        is_outdated = answer is not None and answer.generation < conf.generation
+        blocks_join = is_outdated and any(
+            i in conf.others and a.dqlite_id in unjoined_ids for i, a in view.answers.items()
+        )
+        self._join_blocked_since = min(self._join_blocked_since, now) if blocks_join else math.inf
         if controller_of(view.leader) in conf.departed:
-            why = "it has been permanently removed"
-        elif clock - self._kept_out_since >= _OUTDATED_SECONDS:
-            why = "its configuration is too old to let a new node join"
+            reason = "it has been permanently removed"
+        elif now - self._join_blocked_since >= _OUTDATED_SECONDS:
+            reason = "its configuration is too old to let a new node join"
         else:
             return
-        if identity.controller_id in conf.departed or clock < self._deposed_at + _DEPOSE_SECONDS:
+        if identity.controller_id in conf.departed or now < self._deposed_at + _DEPOSE_SECONDS:
             return
         async with drain.drained_leader(self.connector.dialer, view.leader):
             self._deposed_at = asyncio.get_running_loop().time()
             deadline = self._deposed_at + _DEPOSE_SECONDS
             with closing(await self.connector.to_member(view.leader, deadline=deadline)) as connection:
-                log.warning("taking over leadership from %s: %s", view.leader, why)
+                log.warning("taking over leadership from %s: %s", view.leader, reason)
                 await connection.transfer(identity.dqlite_id)

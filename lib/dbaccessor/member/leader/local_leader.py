@@ -1,4 +1,4 @@
-"""Shows the local node and its peers' answers to the role manager (`dbaccessor.dqlite.roles.manager.Leader`)."""
+"""Adapts the local node and its peers' responses to the role manager (`dbaccessor.dqlite.roles.manager.Leader`)."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Leading:
 
 @dataclass(frozen=True, kw_only=True)
 class LocalLeader:
-    """The local node as a leader, with the answers of its peers."""
+    """The local node in its role as leader, together with its peers' responses."""
 
     node: NodeManager
     peers: PeerWatch
@@ -51,7 +51,7 @@ class LocalLeader:
         return self.dialer.timing
 
     def leading(self) -> Leading | None:
-        """Return None if this node does not lead, or is about to stop."""
+        """Return the cluster's state, or None if this node is not the leader or is about to stop."""
         view = self.cluster_view()
         conf = self.roster.conf
         if self.departure.stopping or view.identity is None or conf is None or not view.leading:

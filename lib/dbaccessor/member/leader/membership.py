@@ -1,8 +1,8 @@
 """Adds and removes members on the leader, one at a time.
 
-A node that wants to join or leave asks the leader's worker, over a connection with the purpose *membership*. So one
-process makes all changes, one after another. Before it removes a member that answers, the worker lets the role manager
-give that member's vote to another one. `change_gate` sends each change when raft allows it.
+A node that wants to join or leave sends a request to the leader's worker over a *membership* connection, so a single
+process makes all changes in sequence. Before removing a responding member, the worker lets the role manager give that
+member's vote to another. `change_gate` sends each change once raft allows it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _CHANGE_SECONDS = 5.0
 
 @dataclasses.dataclass(frozen=True)
 class Membership:
-    """Carries out requests, and removes departed members, while this node leads."""
+    """Handles join and leave requests, and removes departed members, while this node is the leader."""
 
     leader: LocalLeader
     gate: ChangeGate
@@ -41,15 +41,15 @@ class Membership:
     database: Database
 
     async def handle(self, request: MembershipRequest) -> Outcome:
-        """Carry out one request to join or leave. If that is not possible, the outcome contains the reason."""
+        """Handle one request to join or leave. On failure, the outcome gives the reason."""
         log.info("%s requested by %s", request.operation, request.name)
-        limit = self.leader.timing.join_seconds
-        until = asyncio.get_running_loop().time() + limit
+        limit_seconds = self.leader.timing.join_seconds
+        deadline = asyncio.get_running_loop().time() + limit_seconds
         try:
-            async with asyncio.timeout_at(until), self.roles.lock:
-                outcome = await self._execute(request, until - _CHANGE_SECONDS)
+            async with asyncio.timeout_at(deadline), self.roles.lock:
+                outcome = await self._execute(request, deadline - _CHANGE_SECONDS)
         except TimeoutError:
-            outcome = Outcome(False, f"this and earlier changes took more than {limit:g} s in total; try again")
+            outcome = Outcome(False, f"this and earlier changes took more than {limit_seconds:g} s in total; try again")
         except (errors.DbAccessorError, OSError) as error:
             outcome = Outcome(False, f"{type(error).__name__}: {error}")
         level = logging.INFO if outcome.done else logging.WARNING
@@ -57,27 +57,27 @@ class Membership:
         return outcome
 
     async def remove_departed(self) -> None:
-        """Remove one member that controller.conf lists as departed, if it can go. Raises DbAccessorError or OSError."""
-        if not _departed(self.leader.leading()):
+        """Remove one member that controller.conf lists as departed, if possible. Raises DbAccessorError or OSError."""
+        if not _departed_members(self.leader.leading()):
             return
         async with self.roles.lock:
             leading = self.leader.leading()
-            if leading is not None and all(member.dqlite_id in leading.alive for member in _departed(leading)):
+            if leading is not None and all(member.dqlite_id in leading.alive for member in _departed_members(leading)):
                 await self.roles.settle(self.leader.timing.settle_seconds)
             if (leading := self.leader.leading()) is None:
                 return
             leading = dataclasses.replace(leading, members=await self.gate.members())
-            for member in _departed(leading):
+            for member in _departed_members(leading):
                 if (problem := await self._remove(leading, member)) is None:
                     log.info("removed departed member %s", member.name)
                     return
                 log.warning("cannot remove departed member %s yet: %s", member.name, problem)
 
-    async def _execute(self, request: MembershipRequest, settled_by: float) -> Outcome:
+    async def _execute(self, request: MembershipRequest, settle_deadline: float) -> Outcome:
         if request.operation == "leave":
-            left_seconds = settled_by - asyncio.get_running_loop().time()
-            await self.roles.settle(min(left_seconds, self.leader.timing.settle_seconds))
-        leading = self._present(request)
+            remaining_seconds = settle_deadline - asyncio.get_running_loop().time()
+            await self.roles.settle(min(remaining_seconds, self.leader.timing.settle_seconds))
+        leading = self._check_request(request)
         if isinstance(leading, Outcome):
             return leading
         leading = dataclasses.replace(leading, members=await self.gate.members())
@@ -85,8 +85,8 @@ class Membership:
             return await self._join(leading, request)
         return await self._leave(leading, request)
 
-    def _present(self, request: MembershipRequest) -> Leading | Outcome:
-        """Return the current state, or the reason why the request cannot be carried out now."""
+    def _check_request(self, request: MembershipRequest) -> Leading | Outcome:
+        """Return the cluster's current state, or a failed Outcome if the request cannot be handled now."""
         leading = self.leader.leading()
         if leading is None:
             return Outcome(False, "this node is not the leader")
@@ -94,21 +94,21 @@ class Membership:
         controller_id = request.controller_id
         if request.operation == "join" and controller_id in conf.departed:
             return Outcome(False, f"{conf.noun} {controller_id} departed (generation {conf.generation})")
-        # Under the charm, the certificate is proof enough: only units of the application get one. The leader's file
-        # cannot list the unit if the leader's own unit is leaving, or if its agent is down.
+        # Under the charm, the certificate is sufficient proof, because only the application's units get one. The
+        # leader's file cannot list the unit if the leader's own unit is leaving, or if its agent is down.
         is_unit = conf.has_rule(Rule.CERTIFICATE_PERMITS_JOIN) and conf.tls == "required" and request.address
         if request.operation == "join" and controller_id not in conf.db_bind_addresses and not is_unit:
-            missing = f"has no address for {conf.noun} {controller_id} yet"
+            problem = f"has no address for {conf.noun} {controller_id} yet"
             if conf.mode is Mode.STANDALONE:
-                missing += "; run dbaccessor add-member or replace-member on a member of the cluster"
-            return Outcome(False, f"the leader's configuration (generation {conf.generation}) {missing}")
+                problem += "; run dbaccessor add-member or replace-member on a member of the cluster"
+            return Outcome(False, f"the leader's configuration (generation {conf.generation}) {problem}")
         return leading
 
     async def _join(self, leading: Leading, request: MembershipRequest) -> Outcome:
         if any(m.dqlite_id == request.dqlite_id for m in leading.members):
             return Outcome(True, "is already a member")
         for old in leading.members:
-            # A controller has only one node. So remove its earlier node, whose data is lost or was put aside.
+            # A controller has only one node, so remove its earlier node, whose data was lost or put aside.
             if controller_of(old.name) == request.controller_id:
                 await self.gate.remove(old.dqlite_id)
                 log.info("removed %s, which is replaced by %s", old.name, request.name)
@@ -138,15 +138,15 @@ class Membership:
         return Outcome(True, "removed") if problem is None else Outcome(False, problem)
 
     async def _remove(self, leading: Leading, leaving: Member) -> str | None:
-        """Remove this member and its row. Return why the member has to stay, or None if it was removed."""
+        """Remove this member and its row. Return why it cannot be removed, or None on success."""
         problem = removal_problem(leading.members, leaving, leading.alive)
         if problem is None and leaving.role == Role.VOTER:
-            # Ask all members again: if another voter has died since, the quorum may need the voter that wants to leave.
+            # Poll the members again: if another voter has failed since, the quorum may need the voter that is leaving.
             await self.leader.poll()
-            present = self.leader.leading()
-            if present is None:
+            latest = self.leader.leading()
+            if latest is None:
                 return "this node is not the leader"
-            problem = removal_problem(leading.members, leaving, present.alive)
+            problem = removal_problem(leading.members, leaving, latest.alive)
         if problem is None:
             await self.gate.remove(leaving.dqlite_id)
             self.roles.check_now()
@@ -161,16 +161,16 @@ class Membership:
             log.warning("cannot delete the row of removed member %s yet: %s", name, error)
 
 
-def _departed(leading: Leading | None) -> list[Member]:
-    """Return the departed members, the silent ones first: without a voter that answers, the rest may have no quorum."""
+def _departed_members(leading: Leading | None) -> list[Member]:
+    """Return the departed members, silent ones first: removing a responding voter first could cost the quorum."""
     if leading is None:
         return []
-    gone = [
+    members = [
         m
         for m in leading.members
         if controller_of(m.name) in leading.conf.departed and m.dqlite_id != leading.dqlite_id
     ]
-    return sorted(gone, key=lambda m: m.dqlite_id in leading.alive)
+    return sorted(members, key=lambda m: m.dqlite_id in leading.alive)
 
 
 def removal_problem(members: Iterable[Member], leaving: Member, alive: frozenset[int]) -> str | None:
@@ -178,8 +178,8 @@ def removal_problem(members: Iterable[Member], leaving: Member, alive: frozenset
     voters = [m for m in members if m.role == Role.VOTER and m.dqlite_id != leaving.dqlite_id]
     if not voters:
         return f"{leaving.name} is the last voter"
-    answering = sum(m.dqlite_id in alive for m in voters)
-    needed = quorum.quorum(len(voters))
-    if answering < needed:
-        return f"of the {len(voters)} voters that would remain, {answering} can be reached, but {needed} are needed"
+    reachable = sum(m.dqlite_id in alive for m in voters)
+    majority = quorum.quorum(len(voters))
+    if reachable < majority:
+        return f"of the {len(voters)} voters that would remain, {reachable} can be reached, but {majority} are needed"
     return None

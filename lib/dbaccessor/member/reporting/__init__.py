@@ -1,1 +1,1 @@
-"""What a member tells operators, Prometheus and the charm about itself."""
+"""Reports a member's state to operators, Prometheus and the charm."""

@@ -1,8 +1,8 @@
-"""Asks the charm to run a hook when controllerd has news for the charm.
+"""Asks the charm to run a hook when controllerd has a change for it to act on.
 
-There are three kinds of news: the unit has to publish a new db-state in its databag; `juju status` or related
-applications are out of date; or controllerd may need a newer list of the controllers. Juju has no event for any of
-these. `notify` limits how often hooks run. A lost request does no harm, because the next one has the same effect.
+There are three reasons: the unit has to publish a new db-state in its databag; `juju status` or related applications
+are out of date; or controllerd may need a newer list of controllers. Juju has no event for any of these. `notify`
+limits how often hooks run. A lost request does no harm, because the next one has the same effect.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ log = logging.getLogger(__name__)
 
 _POLL_SECONDS = 0.5
 # Wait this long before reading the log: the node may report a change before it is on disk. A slow disk may need longer.
-_WRITTEN_SECONDS = 0.1
+_LOG_WRITE_SECONDS = 0.1
 _FIRST_PAUSE_SECONDS = 3.0
 _MAX_PAUSE_SECONDS = 300.0
 # The longest pause between hook requests in urgent cases: there is no leader, so writes fail; or a unit is leaving.
-_MAX_PAUSE_IN_NEED_SECONDS = 8.0
+_MAX_URGENT_PAUSE_SECONDS = 8.0
 # Request a hook only after `juju status` has been out of date for this long. An election takes less time.
-_LASTING_SECONDS = 1.0
+_DEBOUNCE_SECONDS = 1.0
 # After a request, a hook updates `juju status` within this time. If not, the request was lost.
 _HOOK_SECONDS = 15.0
 
@@ -50,7 +50,7 @@ class Shown(msgspec.Struct, frozen=True):
 
     controller: Line | None = None
     cluster: Line | None = None
-    clients: str | None = None  # A digest of what the hook has told related applications, "" if nothing yet.
+    clients: str | None = None  # A digest of the data published to related applications, or "" if there is none yet.
 
 
 @dataclass(kw_only=True)
@@ -64,29 +64,29 @@ class CharmHooks:
     cluster_view: Callable[[], ClusterView]
     status: Callable[[], Status]
     notify: Callable[[], None]
-    has_charm: bool = True  # Without a charm, only db-state.json is kept, from which a lost identity is restored.
+    has_charm: bool = True  # Without a charm, only db-state.json is maintained, for restoring a lost identity.
 
     def __post_init__(self) -> None:
-        self._pause = _FIRST_PAUSE_SECONDS
-        self._due: float | None = None
-        self._hook_due = 0.0
-        self._differs_since = math.inf
+        self._pause_seconds = _FIRST_PAUSE_SECONDS
+        self._conf_request_at: float | None = None
+        self._status_request_at = 0.0
+        self._outdated_since = math.inf
         self._shown = Shown()
-        # A digest of what related applications should know now. The API server sets this.
+        # A digest of the data that related applications should have now. The API server sets this.
         self.present_clients: str | None = None
 
     @property
     def db_state(self) -> DbState | None:
-        """Return what the charm has to publish about this node, None while the node is no member."""
+        """Return what the charm has to publish about this node, or None while the node is not a member."""
         return self.store.db_state() if self.cluster_view().identity is not None else None
 
     @property
     def clients(self) -> str | None:
-        """Return the digest of what the last hook told related applications, None if there are none."""
+        """Return the digest of what the last hook published to related applications, or None if there are none."""
         return self._shown.clients
 
     def end(self) -> None:
-        """Request no more hooks: they would delay the last hooks of a removed unit. Any thread may call this."""
+        """Stop requesting hooks, which would delay a removed unit's final hooks. Any thread may call this."""
         self.notify = lambda: None
 
     async def run(self) -> None:
@@ -105,67 +105,81 @@ class CharmHooks:
 
     async def update(self, identity: Identity, cluster_view: ClusterView) -> None:
         """Save a new db-state if the role or the voters have changed, with a log index at or after that change."""
-        before = self.store.db_state()
-        fresh = db_state(identity, cluster_view.members, before, cluster_view.roles.left_behind)
-        if fresh is None or fresh == before:
+        old_state = self.store.db_state()
+        new_state = db_state(identity, cluster_view.members, old_state, cluster_view.roles.left_behind)
+        if new_state is None or new_state == old_state:
             return
-        await asyncio.sleep(_WRITTEN_SECONDS)
+        await asyncio.sleep(_LOG_WRITE_SECONDS)
         if self.cluster_view().identity != identity:
             return
-        last = disk_log.last_entry_on_disk(self.store.data_dir) or NO_ENTRY
-        fresh = msgspec.structs.replace(fresh, last_index=last.index, last_term=last.term)
-        self.store.save_db_state(fresh)
-        log.info("new db-state: role %s, voters %s, index %d", fresh.role, ", ".join(fresh.voters), last.index)
+        last_entry = disk_log.last_entry_on_disk(self.store.data_dir) or NO_ENTRY
+        new_state = msgspec.structs.replace(new_state, last_index=last_entry.index, last_term=last_entry.term)
+        self.store.save_db_state(new_state)
+        log.info(
+            "new db-state: role %s, voters %s, index %d", new_state.role, ", ".join(new_state.voters), last_entry.index
+        )
         self.notify()
 
     def has_shown(self, shown: Shown) -> None:
-        """Record what a hook shows now. Any thread may call this."""
-        # Allow the next hook request at once. The exception is a hook that changed nothing although related
-        # applications are out of date: another hook right now would do no better.
+        """Record what a hook has just displayed. Any thread may call this."""
+        # Allow the next hook request immediately, unless the hook changed nothing although related applications are out
+        # of date. In that case, another hook right now would do no better.
         if shown != self._shown or shown.clients in (None, self.present_clients):
-            self._hook_due = 0.0
+            self._status_request_at = 0.0
         self._shown = shown
 
     def compare(self, present: Headline) -> None:
         """Request a hook if the last hook's results have been out of date for some time. Call this regularly."""
         now = time.monotonic()
-        shown = self._shown
+        displayed = self._shown
         clients = self.present_clients
-        told = None in (shown.clients, clients) or shown.clients == clients
-        agrees = told and shown.controller == present.controller and shown.cluster in (None, present.cluster)
-        self._differs_since = math.inf if agrees else min(self._differs_since, now)
-        if now - self._differs_since >= _LASTING_SECONDS and now >= self._hook_due:
-            again = now - self._differs_since >= _HOOK_SECONDS
-            log.log(logging.DEBUG if again else logging.INFO, "%s", present.controller.text)
-            self._hook_due = now + _HOOK_SECONDS
+        clients_are_current = None in (displayed.clients, clients) or displayed.clients == clients
+        is_current = (
+            clients_are_current
+            and displayed.controller == present.controller
+            and displayed.cluster in (None, present.cluster)
+        )
+        self._outdated_since = math.inf if is_current else min(self._outdated_since, now)
+        if now - self._outdated_since >= _DEBOUNCE_SECONDS and now >= self._status_request_at:
+            is_repeat = now - self._outdated_since >= _HOOK_SECONDS
+            log.log(logging.DEBUG if is_repeat else logging.INFO, "%s", present.controller.text)
+            self._status_request_at = now + _HOOK_SECONDS
             self.notify()
 
     def ask_for_a_newer_map(self, conf: ControllerConf | None, cluster_view: ClusterView) -> None:
-        """Request hooks while a controller does not answer, or while this one finds no leader of an existing cluster.
+        """Request hooks to refresh the configuration while a peer is silent, or an existing cluster has no leader.
 
-        The operator may have removed the unit of the silent controller. Juju still lists this unit for a minute after
-        `remove-unit --force`, and runs no hook on the other units when it is finally gone. So only a requested hook can
-        notice that. The pauses between requests grow, so a machine that is merely down causes few hooks.
+        The operator may have removed the silent controller's unit. Juju still lists that unit for a minute after
+        `remove-unit --force`, and runs no hook on the other units when it is finally gone, so only a requested hook can
+        notice. Requests back off, so a machine that is merely down causes few hooks.
         """
         now = time.monotonic()
-        why = "" if cluster_view.leader else "no leader"
+        reason = "" if cluster_view.leader else "no leader"
         if conf is None or not (cluster_view.leader or conf.bootstrapped):
-            why = ""  # The first controller is still bootstrapping the cluster.
-        elif silent := set(conf.others) - set(cluster_view.answers):
-            why = f"no response from controller {', '.join(natural_order.sort(silent))}"
-        if not why:
-            self._pause = _FIRST_PAUSE_SECONDS
-            self._due = None
+            reason = ""  # The first controller is still bootstrapping the cluster.
+        elif silent_ids := set(conf.others) - set(cluster_view.answers):
+            reason = f"no response from controller {', '.join(natural_order.sort(silent_ids))}"
+        if not reason:
+            self._pause_seconds = _FIRST_PAUSE_SECONDS
+            self._conf_request_at = None
             return
-        patient = cluster_view.leader and not (conf and conf.leaving)
-        longest = _MAX_PAUSE_SECONDS if patient else _MAX_PAUSE_IN_NEED_SECONDS
-        self._due = now + self._pause if self._due is None else min(self._due, now + longest)
-        if now < self._due:
+        can_wait = cluster_view.leader and not (conf and conf.leaving)
+        max_pause_seconds = _MAX_PAUSE_SECONDS if can_wait else _MAX_URGENT_PAUSE_SECONDS
+        self._conf_request_at = (
+            now + self._pause_seconds
+            if self._conf_request_at is None
+            else min(self._conf_request_at, now + max_pause_seconds)
+        )
+        if now < self._conf_request_at:
             return
-        first = self._pause == _FIRST_PAUSE_SECONDS
-        log.log(logging.INFO if first else logging.DEBUG, "%s: asking the charm for a newer configuration", why)
-        self._pause = min(2 * self._pause, longest)
-        self._due = now + self._pause
+        is_first_request = self._pause_seconds == _FIRST_PAUSE_SECONDS
+        log.log(
+            logging.INFO if is_first_request else logging.DEBUG,
+            "%s: asking the charm for a newer configuration",
+            reason,
+        )
+        self._pause_seconds = min(2 * self._pause_seconds, max_pause_seconds)
+        self._conf_request_at = now + self._pause_seconds
         self.notify()
 
 
@@ -176,7 +190,7 @@ def db_state(
 
     If nothing but the log index has changed, return `before`. Every hook raises the index, so publishing each new index
     would cause an endless chain of hooks. A voter in `left_behind` is omitted, although it keeps its vote: the report
-    then forbids it to become the single member with its old log.
+    then forbids it to become the only member with its old log.
     """
     local = next((m for m in members if m.dqlite_id == identity.dqlite_id), None)
     if local is None or identity.state != "member":

@@ -1,7 +1,7 @@
 """Collects the metrics of one worker for Prometheus: its databases' requests, its Actions, and refused callers.
 
-`state_of` converts the status document (roles, members, epoch, …) each time Prometheus asks, so no state is stored
-twice. docs/reference/metrics.md lists every metric. Names that begin with `juju_` have the same meaning as in Juju.
+`state_of` converts the status document (roles, members, epoch, …) on each scrape, so no state is stored twice.
+docs/reference/metrics.md lists every metric. Names that begin with `juju_` have the same meaning as in Juju.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _STATES = ("waiting", "starting", "bootstrapping", "joining", "serving", "reconf
 _ROLES = ("voter", "stand-by", "spare")
 _ACTIONS = ("bootstrap", "start", "join", "reconfigure", "put-aside", "supersede", "forget", "inquire")
 
-# The metrics that have one number for each namespace. The last column is the attribute of Namespace with that number.
+# The metrics with one value per namespace. The last column is the Namespace attribute that holds the value.
 _DATABASE_NUMBERS: tuple[tuple[type[GaugeMetricFamily | CounterMetricFamily], str, str, str], ...] = (
     (GaugeMetricFamily, "juju_db_requests_total", "Requests in progress.", "active"),
     (CounterMetricFamily, "juju_db_success", "Requests that succeeded.", "success"),
@@ -47,7 +47,7 @@ Values = Mapping[Any, float] | float
 
 
 class Metrics:
-    """The counts of one worker. The proxy's thread calls `refused`. Call the other methods on the worker's loop."""
+    """One worker's counters. The proxy's thread calls `refused`. Call the other methods on the worker's loop."""
 
     def __init__(
         self,
@@ -70,33 +70,36 @@ class Metrics:
             yield
             result = "done"
         finally:
-            self._actions[_kebab(name), result] += 1
+            self._actions[_to_kebab_case(name), result] += 1
 
     def refused(self, reason: str) -> None:
+        """Count a connection that was refused or closed."""
         self._refused[reason] += 1
 
     def confirmed(self, result: str) -> None:
+        """Count a round in which other voters were asked to confirm reads."""
         self._confirms[result] += 1
 
     def relieved(self, how: str) -> None:
+        """Count an action taken because a write-ahead log grew too long."""
         self._relieved[how] += 1
 
     def text(self, status: Status, more: Iterable[Metric] = ()) -> bytes:
-        """Return the page for Prometheus: the counts, the state that `status` describes, and `more`."""
-        refused = dict(self._refused)  # A copy, because the proxy's thread may add a reason.
-        relieved = "Actions taken because a write-ahead log grew too long."
-        confirmed = "Rounds in which other voters were asked to confirm reads."
-        committed = "Transactions committed by this node as the leader, by where their statements ran."
-        counted = (
+        """Render the metrics for Prometheus: the counters, the state that `status` describes, and `more`."""
+        refusal_counts = dict(self._refused)  # A copy, because the proxy's thread may add a reason.
+        relief_help = "Actions taken because a write-ahead log grew too long."
+        confirm_help = "Rounds in which other voters were asked to confirm reads."
+        commit_help = "Transactions committed by this node as the leader, by where their statements ran."
+        counters = (
             *_database_families(dict(self.databases)),
-            *_sizes(self._database_sizes()),
+            *_size_metrics(self._database_sizes()),
             counter("db_actions", "Actions that the worker performed on its node.", self._actions, "action", "result"),
-            counter("db_connections_refused", "Connections that were refused or closed.", refused, "reason"),
-            counter("db_log_relieved", relieved, self._relieved, "how"),
-            counter("db_confirm_rounds", confirmed, self._confirms, "result"),
-            counter("db_commits", committed, self._count_commits(), "path"),
+            counter("db_connections_refused", "Connections that were refused or closed.", refusal_counts, "reason"),
+            counter("db_log_relieved", relief_help, self._relieved, "how"),
+            counter("db_confirm_rounds", confirm_help, self._confirms, "result"),
+            counter("db_commits", commit_help, self._count_commits(), "path"),
         )
-        return generate_latest(_Page(lambda: _tidy((*counted, *state_of(status), *more))))
+        return generate_latest(_Registry(lambda: _sanitize_labels((*counters, *state_of(status), *more))))
 
 
 def state_of(status: Status) -> Iterator[Metric]:
@@ -107,9 +110,9 @@ def state_of(status: Status) -> Iterator[Metric]:
         "dqlite_version": status.dqlite_version,
     }
     yield InfoMetricFamily("ha_controller", "This controller's id and versions.", version)
-    proven = int(status.dqlite_proven)
-    yield gauge("dqlite_proven", "Whether the functional tests have passed with this library.", proven)
-    yield _one_of("state", "1 for the current state of controllerd.", "state", _STATES, status.state)
+    is_proven = int(status.dqlite_proven)
+    yield gauge("dqlite_proven", "Whether the functional tests have passed with this library.", is_proven)
+    yield _enum_gauge("state", "1 for the current state of controllerd.", "state", _STATES, status.state)
     waits = {wait.for_: 1.0 for wait in status.waits}
     yield gauge("waiting", "1 for each condition that controllerd is waiting for.", waits, "topic")
     conf = status.conf
@@ -118,33 +121,33 @@ def state_of(status: Status) -> Iterator[Metric]:
     )
     problem = int(conf.problem is not None)
     yield gauge("conf_problem", "1 while a newer configuration is being rejected.", problem)
-    if (free := status.disk_free_bytes) is not None:
-        yield gauge("disk_free_bytes", "Free space on the database disk.", free)
+    if (free_bytes := status.disk_free_bytes) is not None:
+        yield gauge("disk_free_bytes", "Free space on the database disk.", free_bytes)
     if (expiry := status.certificate_expiry) is not None:
-        ends = datetime.datetime.fromisoformat(expiry).timestamp()
-        yield gauge("certificate_expiry_timestamp_seconds", "Expiry time of the certificate.", ends)
-    yield from _cluster(status.cluster)
+        expires_at = datetime.datetime.fromisoformat(expiry).timestamp()
+        yield gauge("certificate_expiry_timestamp_seconds", "Expiry time of the certificate.", expires_at)
+    yield from _cluster_metrics(status.cluster)
     yield counter("db_leader_changes", "Number of leader changes.", status.leader_changes)
-    if (ready := status.ready_seconds) is not None:
-        yield gauge("db_ready_seconds", "Time that this controller last took to start serving.", ready)
+    if (ready_seconds := status.ready_seconds) is not None:
+        yield gauge("db_ready_seconds", "Time that this controller last took to start serving.", ready_seconds)
     if (frames := status.log_frames) is not None:
         yield gauge("db_log_frames", "Frames in the longest write-ahead log, while this node is the leader.", frames)
     if (handover := status.last_handover) is not None:
-        took = {handover.result: handover.seconds}
-        yield gauge("db_last_handover_seconds", "Duration of the last leadership handover.", took, "result")
+        durations = {handover.result: handover.seconds}
+        yield gauge("db_last_handover_seconds", "Duration of the last leadership handover.", durations, "result")
 
 
 def of_backups(times: BackupTimes) -> Iterator[Metric]:
     """Yield the times of this machine's last backup and of the next scheduled one, each only if it is known."""
     if times.last is not None:
-        what = "Time of this machine's last successful backup."
-        yield gauge("backup_last_timestamp_seconds", what, times.last.timestamp())
+        help_text = "Time of this machine's last successful backup."
+        yield gauge("backup_last_timestamp_seconds", help_text, times.last.timestamp())
     if times.due is not None:
-        what = "Time at which the next scheduled backup is due."
-        yield gauge("backup_due_timestamp_seconds", what, times.due.timestamp())
+        help_text = "Time at which the next scheduled backup is due."
+        yield gauge("backup_due_timestamp_seconds", help_text, times.due.timestamp())
 
 
-def _sizes(databases: Collection[DatabaseSize]) -> Iterator[Metric]:
+def _size_metrics(databases: Collection[DatabaseSize]) -> Iterator[Metric]:
     sizes = {database.name: database.size_bytes for database in databases}
     limits = {database.name: database.limit_bytes for database in databases}
     free = {database.name: database.free_bytes for database in databases}
@@ -153,42 +156,42 @@ def _sizes(databases: Collection[DatabaseSize]) -> Iterator[Metric]:
     yield gauge("db_size_limit_bytes", "Database size at which writes fail.", limits, "namespace")
 
 
-def _cluster(cluster: Cluster | None) -> Iterator[Metric]:
+def _cluster_metrics(cluster: Cluster | None) -> Iterator[Metric]:
     members = cluster.members if cluster is not None else []
     local_role = next((m.role for m in members if m.here), "")
     leader = cluster.leader if cluster is not None else None
-    leading = any(m.here and m.leader for m in members)
-    count = {role: float(sum(m.role == role for m in members)) for role in _ROLES}
-    answering = sum(m.answers for m in members)
+    is_leader = any(m.here and m.leader for m in members)
+    role_counts = {role: float(sum(m.role == role for m in members)) for role in _ROLES}
+    responding_count = sum(m.answers for m in members)
     margin = cluster.may_lose if cluster is not None and leader is not None else -1
     epoch = cluster.epoch.number if cluster is not None else 0
-    dropped = len(cluster.dropped) if cluster is not None else 0
-    yield _one_of("db_role", "1 for this node's current role.", "role", _ROLES, local_role)
-    yield gauge("db_members", "Cluster members, by role.", count, "role")
-    yield gauge("db_members_answering", "Members that are responding to this controller.", answering)
-    if leading:
+    dropped_count = len(cluster.dropped) if cluster is not None else 0
+    yield _enum_gauge("db_role", "1 for this node's current role.", "role", _ROLES, local_role)
+    yield gauge("db_members", "Cluster members, by role.", role_counts, "role")
+    yield gauge("db_members_answering", "Members that are responding to this controller.", responding_count)
+    if is_leader:
         answers = {m.controller_id: float(m.answers) for m in members}
-        what = "Whether each member is responding to the leader. Only the leader reports this metric."
-        yield gauge("db_member_answers", what, answers, "controller_id")
+        help_text = "Whether each member is responding to the leader. Only the leader reports this metric."
+        yield gauge("db_member_answers", help_text, answers, "controller_id")
     yield gauge("db_has_leader", "1 while this node is in contact with a leader.", int(leader is not None))
-    yield gauge("db_leading", "1 while this node is the leader.", int(leading))
+    yield gauge("db_leading", "1 while this node is the leader.", int(is_leader))
     yield gauge(
         "db_quorum_margin", "Number of voters that can fail without losing the quorum, or -1 if it is lost.", margin
     )
     yield gauge("db_epoch", "Number of forced reconfigurations of the cluster.", epoch)
     yield gauge(
-        "db_dropped", "Members dropped by a forced reconfiguration that the cluster has not yet refused.", dropped
+        "db_dropped", "Members dropped by a forced reconfiguration that the cluster has not yet refused.", dropped_count
     )
 
 
-class _Page:
-    """Stands in for a Prometheus registry: `generate_latest` needs only `collect`."""
+class _Registry:
+    """A minimal Prometheus registry: `generate_latest` needs only `collect`."""
 
     def __init__(self, collect: Callable[[], Iterable[Metric]]) -> None:
         self.collect = collect
 
 
-def _tidy(metrics: Iterable[Metric]) -> Iterator[Metric]:
+def _sanitize_labels(metrics: Iterable[Metric]) -> Iterator[Metric]:
     """Escape and shorten every label, because users choose the names of databases and plugins."""
     for metric in metrics:
         metric.samples = [s._replace(labels={k: plain(text) for k, text in s.labels.items()}) for s in metric.samples]
@@ -196,42 +199,42 @@ def _tidy(metrics: Iterable[Metric]) -> Iterator[Metric]:
 
 
 def gauge(name: str, what: str, values: Values, *labels: str) -> Metric:
-    return _filled(GaugeMetricFamily(f"ha_controller_{name}", what, labels=labels), values)
+    return _add_samples(GaugeMetricFamily(f"ha_controller_{name}", what, labels=labels), values)
 
 
 def counter(name: str, what: str, values: Values, *labels: str) -> Metric:
-    return _filled(CounterMetricFamily(f"ha_controller_{name}", what, labels=labels), values)
+    return _add_samples(CounterMetricFamily(f"ha_controller_{name}", what, labels=labels), values)
 
 
-def _filled(family: CounterMetricFamily | GaugeMetricFamily, values: Values) -> Metric:
-    for words, value in values.items() if isinstance(values, Mapping) else (((), values),):
-        family.add_metric((words,) if isinstance(words, str) else words, value)
+def _add_samples(family: CounterMetricFamily | GaugeMetricFamily, values: Values) -> Metric:
+    for label_values, value in values.items() if isinstance(values, Mapping) else (((), values),):
+        family.add_metric((label_values,) if isinstance(label_values, str) else label_values, value)
     return family
 
 
-def _one_of(name: str, what: str, label: str, words: Iterable[str], word: str) -> Metric:
-    return gauge(name, what, {each: float(each == word) for each in words}, label)
+def _enum_gauge(name: str, help_text: str, label: str, choices: Iterable[str], current: str) -> Metric:
+    return gauge(name, help_text, {choice: float(choice == current) for choice in choices}, label)
 
 
-def _kebab(name: str) -> str:
+def _to_kebab_case(name: str) -> str:
     return "".join(f"-{letter.lower()}" if letter.isupper() else letter for letter in name).lstrip("-")
 
 
 def _database_families(namespaces: Mapping[str, Namespace]) -> Iterator[Metric]:
-    """Yield the six database metrics that Juju defines, and our own. Each has the label "namespace"."""
-    for kind, name, what, field in _DATABASE_NUMBERS:
-        family = kind(name, what, labels=["namespace"])
-        for namespace, space in namespaces.items():
-            family.add_metric([namespace], getattr(space, field))
+    """Yield the six database metrics that Juju defines, and our own. Each has a "namespace" label."""
+    for kind, name, help_text, field in _DATABASE_NUMBERS:
+        family = kind(name, help_text, labels=["namespace"])
+        for namespace, counts in namespaces.items():
+            family.add_metric([namespace], getattr(counts, field))
         yield family
     durations = HistogramMetricFamily(
         "juju_db_duration_seconds", "Request duration, including retries.", labels=["namespace", "result"]
     )
-    ended = CounterMetricFamily("juju_db_errors", "Requests that failed.", labels=["namespace", "error"])
-    for namespace, space in namespaces.items():
-        for result, taken in (("success", space.succeeded), ("error", space.failed)):
-            durations.add_metric([namespace, result], taken.buckets(), taken.seconds)
-        for label, count in space.errors.items():
-            ended.add_metric([namespace, label], count)
+    failures = CounterMetricFamily("juju_db_errors", "Requests that failed.", labels=["namespace", "error"])
+    for namespace, counts in namespaces.items():
+        for result, histogram in (("success", counts.succeeded), ("error", counts.failed)):
+            durations.add_metric([namespace, result], histogram.buckets(), histogram.seconds)
+        for label, count in counts.errors.items():
+            failures.add_metric([namespace, label], count)
     yield durations
-    yield ended
+    yield failures

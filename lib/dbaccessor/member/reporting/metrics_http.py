@@ -1,6 +1,6 @@
-"""The metrics port of controllerd and of `dbaccessor serve`: plain HTTP, without a login, one request a connection.
+"""The metrics port of controllerd and `dbaccessor serve`: plain HTTP, no authentication, one request per connection.
 
-It runs on the member's event loop. So an answer to the liveness probe shows that this loop turns, and nothing more.
+It runs on the member's event loop, so a response to the liveness probe shows only that this loop is running.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ Page = Callable[[], Awaitable[tuple[str, bytes]]]
 
 @contextlib.asynccontextmanager
 async def serving(hosts: Sequence[str] | None, port: int, page: Page) -> AsyncIterator[None]:
-    """Answer requests while the block runs. With None for `hosts`, listen on all addresses. Raises OSError."""
+    """Serve requests while the block runs. If `hosts` is None, listen on all addresses. Raises OSError."""
     callers: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
 
     def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        still_open = [caller for caller in callers.values() if not caller.is_closing()]
-        if len(still_open) >= _MAX_CONNECTIONS:
-            # The oldest connection makes room. Otherwise idle connections could fail the probe of a healthy member.
-            transports.abort(still_open[0].transport)
-        task = asyncio.create_task(_answer(reader, writer, page))
+        open_writers = [caller for caller in callers.values() if not caller.is_closing()]
+        if len(open_writers) >= _MAX_CONNECTIONS:
+            # Evict the oldest connection, or idle connections could make a healthy member fail its probe.
+            transports.abort(open_writers[0].transport)
+        task = asyncio.create_task(_handle_connection(reader, writer, page))
         callers[task] = writer
         task.add_done_callback(close)
 
@@ -57,7 +57,7 @@ async def serving(hosts: Sequence[str] | None, port: int, page: Page) -> AsyncIt
         await asyncio.gather(*callers, return_exceptions=True)
 
 
-async def _answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, page: Page) -> None:
+async def _handle_connection(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, page: Page) -> None:
     try:
         async with asyncio.timeout(_ANSWER_SECONDS):
             request = await reader.readuntil(b"\r\n\r\n")

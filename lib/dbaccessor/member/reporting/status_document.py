@@ -1,4 +1,4 @@
-"""Builds what the worker reports: the status document and the dependency engine report.
+"""Builds the worker's reports: the status document and the dependency engine report.
 
 docs/reference/control-socket.md describes the status document, which `hactl`, the charm and the tests read. The
 dependency engine report uses Juju's names where Juju has one (docs/reference/control-socket.md).
@@ -53,14 +53,16 @@ class StatusDocument:
         status_record = self.status_record.section()
         view = self.cluster_view()
         expiry = self.dialer.keyring.expiry() if self.dialer.keyring is not None else None
-        section = None
+        cluster_section = None
         if view.identity is not None:
-            verdict = _verdict(view, view.identity, conf, status_record.waits, running=self.node.running)
+            verdict = _assess_health(view, view.identity, conf, status_record.waits, running=self.node.running)
             units = conf.units if conf is not None else {}
-            section = _section(view, view.identity, verdict, self.dialer.book, self.roster.known.dropped, units)
-        in_force = Conf(problem=self.roster.conf_problem)
+            cluster_section = _build_cluster_section(
+                view, view.identity, verdict, self.dialer.book, self.roster.known.dropped, units
+            )
+        conf_section = Conf(problem=self.roster.conf_problem)
         if conf is not None:
-            in_force = Conf(
+            conf_section = Conf(
                 generation=conf.generation,
                 problem=self.roster.conf_problem,
                 db_bind_addresses=conf.db_bind_addresses,
@@ -76,16 +78,16 @@ class StatusDocument:
             controller_id=conf.controller_id if conf is not None else "",
             log_frames=self.wal.frames,
             disk_free_bytes=self.disk.free_bytes,
-            nearly_full=list(self.database_sizes.nearly_full) if section is not None else [],
-            free_pages=list(self.database_sizes.free_pages) if section is not None else [],
+            nearly_full=list(self.database_sizes.nearly_full) if cluster_section is not None else [],
+            free_pages=list(self.database_sizes.free_pages) if cluster_section is not None else [],
             certificate_expiry=expiry.isoformat() if expiry is not None else None,
-            conf=in_force,
-            cluster=section,
+            conf=conf_section,
+            cluster=cluster_section,
             workers=self.workers(),
         )
 
 
-def _verdict(
+def _assess_health(
     view: ClusterView,
     identity: Identity,
     conf: ControllerConf | None,
@@ -96,11 +98,11 @@ def _verdict(
     """Return the cluster's health, its problem, and the advice."""
     members = sorted(view.members, key=lambda m: natural_order.key(m.name))
     noun = remedies.of(conf).noun
-    ailing = view.ailing
-    absent = [m for m in members if m.dqlite_id not in view.alive]
-    rebooting = [
+    problems = view.ailing
+    absent_members = [m for m in members if m.dqlite_id not in view.alive]
+    rebooting_ids = [
         i
-        for i in (controller_of(m.name) for m in absent)
+        for i in (controller_of(m.name) for m in absent_members)
         if remedies.may_be_rebooting(conf, view.unchanged_seconds.get(i, 0.0))
     ]
 
@@ -112,26 +114,26 @@ def _verdict(
     if identity.state == "joining":
         return "degraded", "", ""
     if not view.leader:
-        disk = next((w for w in waits if w.for_ == "disk"), None)
-        if disk is not None and view.leader_answer is not None:
-            # A failed write has stopped raft in this node. So it follows no leader, although the others have one.
-            return "degraded", disk.reason, disk.remedy
+        disk_wait = next((w for w in waits if w.for_ == "disk"), None)
+        if disk_wait is not None and view.leader_answer is not None:
+            # A failed write has stopped raft in this node, so it follows no leader although the others have one.
+            return "degraded", disk_wait.reason, disk_wait.remedy
         if wait := next((w for w in waits if w.remedy or w.for_ == "leader"), None):
             return "no-quorum", wait.reason, wait.remedy
-        if absent and not quorum.has_quorum(members, view.alive):
-            missing = [controller_of(m.name) for m in absent]
-            return "no-quorum", *remedies.no_quorum(conf, missing, missing, view.absences, rebooting)
+        if absent_members and not quorum.has_quorum(members, view.alive):
+            missing_ids = [controller_of(m.name) for m in absent_members]
+            return "no-quorum", *remedies.no_quorum(conf, missing_ids, missing_ids, view.absences, rebooting_ids)
         return "no-quorum", "", ""  # With a quorum, an election needs no help.
     if rivals := natural_order.sort(view.rivals):
         return "degraded", *remedies.split(conf, rivals)
     if wait := next((w for w in waits if w.for_ == "cluster"), None):
         return "degraded", wait.reason, wait.remedy
-    ailments = [f"{name(m)}: {ailing[m.dqlite_id]}" for m in members if m.dqlite_id in ailing]
-    if silent := [controller_of(m.name) for m in absent if m.dqlite_id not in ailing]:
-        problem, remedy = remedies.silence(conf, silent, view.absences, rebooting=rebooting)
-        return "degraded", problem, "; ".join(filter(None, [remedy, *ailments]))
-    if ailments:
-        return "degraded", "", "; ".join(ailments)
+    member_problems = [f"{name(m)}: {problems[m.dqlite_id]}" for m in members if m.dqlite_id in problems]
+    if silent_ids := [controller_of(m.name) for m in absent_members if m.dqlite_id not in problems]:
+        problem, remedy = remedies.silence(conf, silent_ids, view.absences, rebooting=rebooting_ids)
+        return "degraded", problem, "; ".join(filter(None, [remedy, *member_problems]))
+    if member_problems:
+        return "degraded", "", "; ".join(member_problems)
     for member in members:
         if problem := view.running[member.dqlite_id].workers.problem or "":
             return "degraded", f"{name(member)}: {problem}", "see `hactl engine` there"
@@ -146,14 +148,14 @@ def _verdict(
             return "degraded", problem, "see `hactl jobs`"
         if problem := view.running[member.dqlite_id].workers.provider_problem or "":
             return "degraded", f"{name(member)}: {problem}", PROVIDER_ADVICE
-    if awaited := remedies.awaited(conf, {controller_of(m.name) for m in members}):
-        return "healthy", "", awaited if len(members) > 2 else f"{NOT_HA}; {awaited}"
+    if join_advice := remedies.awaited(conf, {controller_of(m.name) for m in members}):
+        return "healthy", "", join_advice if len(members) > 2 else f"{NOT_HA}; {join_advice}"
     if len(members) <= 2:
         return "healthy", "", remedies.too_few_members(conf)
     return "healthy", "", remedies.critical_domains(conf, quorum.critical_domains(members, view.domains)) or ""
 
 
-def _section(
+def _build_cluster_section(
     view: ClusterView,
     identity: Identity,
     verdict: tuple[Health, str, str],
@@ -164,12 +166,12 @@ def _section(
     members = sorted(view.members, key=lambda m: natural_order.key(m.name))
     health, problem, advice = verdict
     leader = view.leader
-    ailing = view.ailing
-    ids = view.alive
+    problems = view.ailing
+    alive_ids = view.alive
     addresses = book.addresses
     lags = dict(view.roles.lags)
-    last = {a.dqlite_id: a for a in view.last_answers.values()} | view.running
-    may_lose = quorum.may_lose(members, ids - ailing.keys()) if leader else 0
+    latest_answers = {a.dqlite_id: a for a in view.last_answers.values()} | view.running
+    may_lose = quorum.may_lose(members, alive_ids - problems.keys()) if leader else 0
     return Cluster(
         uuid=identity.cluster_uuid,
         id=identity.epoch.cluster_id,
@@ -190,14 +192,14 @@ def _section(
                 address=host_port.with_port(addresses.get(controller_of(m.name), ""), book.port),
                 role=str(m.role),
                 leader=m.name == leader,
-                answers=m.dqlite_id in ids,
+                answers=m.dqlite_id in alive_ids,
                 here=m.dqlite_id == identity.dqlite_id,
-                failure_domain=last[m.dqlite_id].failure_domain if m.dqlite_id in last else "",
-                version=last[m.dqlite_id].version if m.dqlite_id in last else "",
+                failure_domain=latest_answers[m.dqlite_id].failure_domain if m.dqlite_id in latest_answers else "",
+                version=latest_answers[m.dqlite_id].version if m.dqlite_id in latest_answers else "",
                 unit=units.get(controller_of(m.name), ""),
                 lag=lags.get(m.dqlite_id),
-                absence="" if m.dqlite_id in ids else view.absences.get(controller_of(m.name), ""),
-                problem=ailing.get(m.dqlite_id, ""),
+                absence="" if m.dqlite_id in alive_ids else view.absences.get(controller_of(m.name), ""),
+                problem=problems.get(m.dqlite_id, ""),
             )
             for m in members
         ],

@@ -1,4 +1,4 @@
-"""What an application's credential opens on real members: each purpose, each request, and SQL without client guards."""
+"""What an application's credential can access on real members: each purpose, each request, and unguarded SQL."""
 
 import asyncio
 import contextlib
@@ -62,7 +62,7 @@ REQUESTS = {
 
 
 class Link:
-    """One connection under a credential, without any of the client's checks."""
+    """A raw connection that uses a credential, without any of the client's checks."""
 
     def __init__(self, stream):
         self.stream = stream
@@ -95,7 +95,7 @@ class Link:
 
 
 def elected_leader(cluster):
-    """On a busy machine, a member may know no leader for a moment."""
+    """Wait for a leader and return it. On a busy machine, a member may briefly have none."""
     leader = None
 
     def is_known():
@@ -108,7 +108,7 @@ def elected_leader(cluster):
 
 
 class Application:
-    """A new credential in `folder`, for a new database."""
+    """An application with a new credential in `folder`, for a new database."""
 
     def __init__(self, cluster, folder, stack, *, is_listed=True):
         self.cluster = cluster
@@ -204,7 +204,7 @@ def test_no_purpose_is_accepted_in_the_name_of_a_member(shop, purpose):
     assert link.stream.recv(1) == b""
 
 
-def test_an_answer_has_no_log_entry_and_no_token(shop):
+def test_response_has_no_log_entry_and_no_token(shop):
     _, answer = shop.call("identity", entry=1)
 
     assert answer.entry is None
@@ -275,17 +275,17 @@ def test_another_database_is_not_opened(shop, name):
     assert link.stream.recv(1) == b""
 
 
-def test_another_database_id_leads_nowhere(shop):
+def test_another_database_id_is_rejected(shop):
     assert shop.opened().ask(RequestType.QUERY_SQL, (1, "SELECT 1")).message == "no database opened"
 
 
 @pytest.mark.parametrize(("words", "schema"), [(0, 0), (wire.MAX_BODY_BYTES // 8 + 1, 0), (2**32 - 1, 0), (1, 2)])
-def test_an_empty_huge_or_unknown_frame_ends_the_connection(shop, words, schema):
+def test_empty_huge_or_unknown_frame_closes_the_connection(shop, words, schema):
     assert shop.client().send(wire.HEADER.pack(words, RequestType.OPEN, schema, 0)) is None
     assert shop.opened().send(wire.HEADER.pack(words, RequestType.EXEC_SQL, schema, 0)) is None
 
 
-def test_another_version_of_the_protocol_ends_the_connection(shop):
+def test_another_protocol_version_closes_the_connection(shop):
     link, _ = shop.call("client")
 
     assert link.send(struct.pack("<Q", 0x86104DD760433FE5) + wire.encode(wire.Request(*REQUESTS["leader"]))) is None

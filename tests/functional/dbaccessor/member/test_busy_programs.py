@@ -1,4 +1,4 @@
-"""A program holds the GIL within its transaction, while another one waits for the write lock."""
+"""A program holds the GIL during its transaction while another waits for the write lock."""
 
 import asyncio
 import contextlib
@@ -53,7 +53,7 @@ def busy(*words, **arguments):
 
 
 def child_that_inherits(descriptor):
-    """It keeps the socket open, as a worker of `multiprocessing` does."""
+    """Start a child that keeps the socket open, as a `multiprocessing` worker does."""
     return subprocess.Popen(["cat"], stdin=subprocess.PIPE, pass_fds=[descriptor])
 
 

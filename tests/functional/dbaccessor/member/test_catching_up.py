@@ -1,4 +1,4 @@
-"""Members that libdqlite alone would leave behind for ever. The tests take snapshots after few transactions."""
+"""Members that would never catch up with libdqlite alone. The tests take snapshots after only a few transactions."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_member_that_began_with_a_snapshot_follows_a_leader_that_it_has_missed(c
 
 
 def shown(cluster: Cluster, n: int) -> dict:
-    """Return what the status of controller 0 says about member n."""
+    """Return member n's entry in controller 0's status."""
     members = (cluster.status(0).get("cluster") or {"members": []})["members"]
     return next((m for m in members if m["controller-id"] == str(n)), {"problem": "", "lag": None})
 
@@ -104,7 +104,7 @@ def is_current(cluster: Cluster, n: int) -> bool:
 
 @pytest.mark.long
 @pytest.mark.parametrize("role", ["stand-by", "voter"])
-def test_member_whose_raft_has_stopped_says_so_and_restarts(cluster: Cluster, role: str):
+def test_member_whose_raft_has_stopped_reports_it_and_restarts(cluster: Cluster, role: str):
     cluster.constants = {"dbaccessor.timing._MUTE_SECONDS": 1}
     cluster.form(4)
     n = next(n for n, has in cluster.roles(0).items() if has == role and n not in (0, cluster.leader(0)))
@@ -133,7 +133,7 @@ def test_member_whose_raft_has_stopped_says_so_and_restarts(cluster: Cluster, ro
 
 
 @pytest.mark.long
-def test_member_that_cannot_install_a_snapshot_says_so_and_gets_the_data_later(cluster: Cluster):
+def test_member_that_cannot_install_a_snapshot_reports_it_and_catches_up_later(cluster: Cluster):
     async def fill() -> None:
         with contextlib.closing(database(cluster, [0])) as where:
             await retry_transaction(where, lambda tx: tx.execute("CREATE TABLE large AS SELECT randomblob(12000000)"))

@@ -1,4 +1,4 @@
-"""Real nodes change their members only within a term in which they have committed an entry."""
+"""Real nodes change the membership only in a term in which they have committed an entry."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Only a node that commits without the asking member proves that the member may give up its data."""
+"""A member may give up its data only after a leader has committed without it."""
 
 from __future__ import annotations
 

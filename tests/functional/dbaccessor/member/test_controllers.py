@@ -1,4 +1,4 @@
-"""Whole controllers on loopback: real controllerd processes and libdqlite, configurations written by the test."""
+"""Real controllerd processes and libdqlite on loopback, with configurations written by the test."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def test_killed_leader_is_replaced_and_rejoins_with_its_id(cluster):
 
 @pytest.mark.long
 @pytest.mark.parametrize("pause_seconds", [0.1, pytest.param(3.0, marks=pytest.mark.long)])
-def test_wiped_founder_rejoins_with_new_id_and_founds_nothing(cluster, pause_seconds):
+def test_wiped_bootstrap_controller_rejoins_with_a_new_id(cluster, pause_seconds):
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
     before = identity(cluster, 0)
@@ -287,7 +287,7 @@ def test_a_planned_stop_hands_leadership_over(cluster):
     cluster.form(3)
 
     def stop_whoever_leads() -> int | None:
-        """Return who that was, None where it was deposed before it came to it, as on a machine that is too busy."""
+        """Stop the leader and return its number, or None if it was deposed first, as on an overloaded machine."""
         cluster.settled(3)
         leader = cluster.leader(0)
         assert leader is not None
@@ -344,9 +344,8 @@ def test_a_data_directory_that_is_missing_at_the_start_can_be_put_back(cluster):
 
 
 @pytest.mark.long
-def test_a_wiped_founder_founds_nothing_while_its_peers_are_down(three):
-    """The worst moment: "bootstrapped" was never published, and no other controller is there to say that the cluster
-    exists."""
+def test_wiped_bootstrap_controller_does_not_bootstrap_while_its_peers_are_down(three):
+    """The worst case: "bootstrapped" was never published, and no peer can report that the cluster exists."""
     three.kill(0, 1, 2)
     shutil.rmtree(three.state_dir(0) / "dqlite")
     for named in ([0], [0, 1, 2]):

@@ -1,4 +1,4 @@
-"""State directories that were copied while their controllers did not run: the cluster continues with every row."""
+"""State directories that were copied while their controllers were stopped. The cluster continues with every row."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from samples.raft_logs import zeroed
 
 
 def copy(source: Path, target: Path) -> None:
-    """Put a copy in the place of `target`, as `cp -a` and `rsync -a` make it."""
+    """Replace `target` with a copy, like the one that `cp -a` or `rsync -a` makes."""
     if target.exists():
         target.rename(target.with_name(f"{target.name}.before"))
     subprocess.run(["cp", "-a", source, target], check=True)
@@ -78,7 +78,7 @@ def test_members_with_old_and_newest_log_continue_without_the_copy(cluster):
 
 
 @pytest.mark.long
-def test_old_copy_does_not_end_the_cluster_grown_from_it(cluster):
+def test_old_copy_does_not_supersede_the_cluster_grown_from_it(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
     assert cluster.terminate(0) == 0

@@ -1,4 +1,4 @@
-"""Each kind of damage on each kind of file that a node keeps: no row is lost that is still on a disk.
+"""Every kind of damage to every kind of node file. No row that is still on a disk is lost.
 
 The default run tries a few of these combinations, `tox -e long` tries all. HA_CONTROLLER_SEEDS=7 chooses other ones.
 """

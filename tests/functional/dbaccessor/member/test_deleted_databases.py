@@ -1,4 +1,4 @@
-"""Three members give the memory of a deleted database back, but only when each of them survives that."""
+"""Three members free the memory of a deleted database, but only if all of them support shrinking."""
 
 import contextlib
 import time
@@ -81,7 +81,7 @@ def open_files(members, n, part):
     return count
 
 
-def test_the_replica_lets_go_of_a_deleted_database_and_serves_its_successor(members):
+def test_replica_releases_a_deleted_database_and_serves_its_successor(members):
     folders = set()
     for megabytes in (2, 1, 3):
         db = fill(members, "queue", megabytes)

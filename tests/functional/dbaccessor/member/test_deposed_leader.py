@@ -30,7 +30,7 @@ async def leader_of(cluster: Cluster) -> Connection:
 
 
 async def fill(cluster: Cluster, thousands: int) -> None:
-    """On a busy machine the leader may be lost on the way: all of it may be done twice."""
+    """Insert rows. On a busy machine the leader may be lost partway through, so this is safe to repeat."""
     with contextlib.closing(await leader_of(cluster)) as connection:
         await connection.open_database("large")
         await connection.execute("CREATE TABLE IF NOT EXISTS big (id INTEGER NOT NULL PRIMARY KEY, pad BLOB NOT NULL)")
@@ -39,7 +39,7 @@ async def fill(cluster: Cluster, thousands: int) -> None:
 
 
 async def count(cluster: Cluster) -> tuple[str, object]:
-    """Return who leads, and how many rows it has."""
+    """Return the leader and its row count."""
     with contextlib.closing(await leader_of(cluster)) as connection:
         await connection.open_database("large")
         rows = await connection.query("SELECT count(*) FROM big", deadline_seconds=10)
@@ -70,7 +70,7 @@ async def open_at_leader(cluster: Cluster) -> Connection:
 
 
 async def lose_leadership_with(cluster: Cluster, statement: str) -> tuple[int, list[int]]:
-    """Carry the statement out on a leader that is alone by then, and let the others elect one of them.
+    """Run the statement on an isolated leader, and let the others elect a new one.
 
     Return the number of the former leader, and those of the others.
     """

@@ -1,4 +1,4 @@
-"""No disk call that fails or is slow ends a member, or loses a row. The member returns by itself.
+"""A failed or slow disk call never crashes a member or loses a row, and the member recovers automatically.
 
 docs/contribute/fault-tests.md describes the scenes, and how to choose another sample.
 """
@@ -51,7 +51,7 @@ def play(members: Members, scene, fault: Fault, *, stops: bool) -> bool:
 
 
 @pytest.mark.slow
-def test_members_outlive_a_sample_of_failed_and_slow_calls(members: Members):
+def test_members_survive_a_sample_of_failed_and_slow_calls(members: Members):
     chance = random.Random(SEED)
     calls = ["allocate", "submit", "complete", "truncate", "sync", "rename"]
     for scene, is_slow, stops in (
@@ -68,7 +68,7 @@ def test_members_outlive_a_sample_of_failed_and_slow_calls(members: Members):
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("is_slow", [False, True], ids=["failing", "slow"])
 @pytest.mark.parametrize("scene", SCENES, ids=lambda scene: scene.__name__)
-def test_members_outlive_a_fault_of_each_call(members: Members, scene, is_slow: bool):
+def test_members_survive_a_fault_in_each_call(members: Members, scene, is_slow: bool):
     chance = random.Random(f"{SEED} {scene.__name__} {is_slow}")
     members.trace(scene)  # The first time, there are no old files to remove.
     calls = members.trace(scene)
@@ -93,7 +93,7 @@ def test_scenes_reach_every_kind_of_call(members: Members):
     assert {call.split()[0] for call in calls} == faulty_disk.KINDS
 
 
-def test_leader_outlives_the_failed_write_of_a_committed_entry(members: Members):
+def test_leader_survives_the_failed_write_of_a_committed_entry(members: Members):
     leader = members.leader()
     members.disks[leader].begin(Fault("submit */open-*", error=errno.ENOSPC, delay_ms=300, spread=Spread.ALL_CALLS))
 
@@ -125,7 +125,7 @@ def test_members_return_after_all_disks_have_failed(tmp_path: Path, library: Pat
 
 
 @pytest.mark.long
-def test_single_member_without_room_for_a_segment_goes_on_reading(tmp_path: Path, library: Path):
+def test_single_member_without_room_for_a_segment_still_serves_reads(tmp_path: Path, library: Path):
     with Members(tmp_path, library, 1) as members:
         members.disks[0].begin(Fault("allocate */open-*", error=errno.ENOSPC))
         with members.impatient():

@@ -1,4 +1,4 @@
-"""A planned transfer of leadership waits for open transactions, on three members in this process."""
+"""A planned leadership transfer waits for open transactions. The three members run in this process."""
 
 import asyncio
 import contextlib

@@ -1,4 +1,4 @@
-"""A killed leader has a successor long before raft's own election timeout."""
+"""A killed leader is replaced long before raft's own election timeout."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest):
 
 
 def kill_the_leader(cluster: Cluster) -> tuple[int, float]:
-    """Return who has led, and after how many seconds the others follow another one."""
+    """Kill the leader. Return its number, and how many seconds the others took to follow a new one."""
     cluster.wait(lambda: cluster.leader(0) is not None, "somebody leads")
     late = cluster.leader(0)
     assert late is not None
@@ -36,7 +36,7 @@ def kill_the_leader(cluster: Cluster) -> tuple[int, float]:
 
 
 @pytest.mark.timeout(240)
-def test_a_killed_leader_is_succeeded_before_raft_can_notice(cluster: Cluster):
+def test_killed_leader_is_replaced_before_the_election_timeout(cluster: Cluster):
     """This also holds if the other members' connections date from before a restart of one of them."""
     for _ in range(2):
         late, seconds = kill_the_leader(cluster)

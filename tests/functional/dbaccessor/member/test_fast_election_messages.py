@@ -1,4 +1,4 @@
-"""How a real node reacts to raft messages that are sent in another member's name."""
+"""How a real node reacts to raft messages that are sent on behalf of another member."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def term(nodes: Processes, index: int) -> int:
 
 
 async def lose_all_but_one(nodes: Processes) -> tuple[int, int, int]:
-    """Return the leader, another one, and who is left: it follows that leader still."""
+    """Kill the leader and one follower. Return both, and the survivor, which still follows that leader."""
     nodes.latency_ms = LATENCY_MS
     await nodes.grow()
 

@@ -34,12 +34,12 @@ def bootstrap_and_be_killed(cluster: Cluster, step: int) -> bool:
     return True
 
 
-def test_bootstrap_killed_at_even_steps_founds_one_cluster_on_restart(tmp_path: Path):
+def test_bootstrap_killed_at_even_steps_creates_one_cluster_on_restart(tmp_path: Path):
     assert at_steps(tmp_path, bootstrap_and_be_killed, (2, 4, 6)) == [True] * 3
 
 
 @pytest.mark.long
-def test_bootstrap_killed_at_any_step_founds_one_cluster_on_restart(tmp_path: Path):
+def test_bootstrap_killed_at_any_step_creates_one_cluster_on_restart(tmp_path: Path):
     assert enumerate_steps(tmp_path, bootstrap_and_be_killed) > 6, "the steps of a bootstrap were counted"
 
 
@@ -81,11 +81,11 @@ def become_single_member_and_be_killed(cluster: Cluster, step: int) -> bool:
 
 
 @pytest.mark.long
-def test_going_on_alone_killed_at_any_step_ends_alone_in_one_new_epoch(tmp_path: Path):
+def test_reconfiguration_killed_at_any_step_ends_alone_in_one_new_epoch(tmp_path: Path):
     assert enumerate_steps(tmp_path, become_single_member_and_be_killed) > 4, "the steps of going on alone were counted"
 
 
-def test_going_on_alone_refused_by_libdqlite_is_reported_and_retried(
+def test_reconfiguration_refused_by_libdqlite_is_reported_and_retried(
     cluster: Cluster,
 ):
     """The process is killed after the point of no return, and its log is unreadable for a while."""
@@ -138,7 +138,7 @@ def test_leave_killed_at_any_step_can_be_repeated_after_restart(tmp_path: Path):
 
 
 def leaves(cluster: Cluster, n: int) -> bool:
-    """Ask controller n to leave; False if it could not, or is not there to be asked."""
+    """Ask controller n to leave. Return False if that failed or the controller is not running."""
     try:
         _, answer = cluster.request(n, "POST", "/leave", timeout_seconds=40)
     except (unix_http.NoSocket, unix_http.SocketTimeout, OSError, ValueError):

@@ -1,4 +1,4 @@
-"""Controllers with different latency settings, as while a cluster is refreshed to a version with another default."""
+"""Controllers with different latency settings, as during a refresh to a version with a different default."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ STEADY_SECONDS = 5
 
 
 def agree(cluster: Cluster) -> set[int | None]:
-    """Return whom the controllers name as their leader, for some seconds in which nothing is done to them."""
+    """Return the leaders that the controllers report during a few undisturbed seconds."""
     named: set[int | None] = set()
     until = time.monotonic() + STEADY_SECONDS
     while time.monotonic() < until:

@@ -10,7 +10,7 @@ from dbaccessor.dqlite.raft import file_format
 
 
 def put_into_term(directory: Path, term: int) -> None:
-    """Give a stopped node the term that it would have after so many elections without a majority."""
+    """Give a stopped node the term that it would have after this many failed elections."""
     version, _ = max(filter(None, file_format.metadata(directory).values()))
     for later in (version + 1, version + 2):
         content = file_format.METADATA.pack(file_format.FORMAT, later, term, 0)

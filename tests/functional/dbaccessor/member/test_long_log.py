@@ -46,7 +46,7 @@ async def fill(database: Database) -> None:
 
 
 async def read_on(database: Database) -> None:
-    """One read-only transaction after another, each for a while."""
+    """Run read-only transactions back to back, keeping each open for a while."""
     await asyncio.sleep(random.random() / 3)
     while True:
         try:
@@ -58,7 +58,7 @@ async def read_on(database: Database) -> None:
 
 
 async def come_anew(cluster: Cluster, *numbers: int) -> None:
-    """Read on a fresh connection, time and again: each asks for the newest part of the index first."""
+    """Read repeatedly on new connections, each of which requests the newest part of the index first."""
     while True:
         with (
             contextlib.closing(Database(cluster.connector(*numbers), "t")) as newcomer,

@@ -17,7 +17,7 @@ def ids(cluster: Cluster, n: int) -> set[int]:
 
 
 def listens(cluster: Cluster, seen_by: int, *numbers: int) -> bool:
-    """Whether this controller tells the others' present addresses, and all of them answer it."""
+    """Return whether this controller reports the others' current addresses, and all of them respond to it."""
     members = {int(m["controller-id"]): m for m in cluster.status(seen_by)["cluster"]["members"]}
     return all(members[n]["address"].startswith(cluster.address(n) + ":") and members[n]["answers"] for n in numbers)
 
@@ -36,7 +36,7 @@ def recorded(cluster: Cluster) -> dict[int, str]:
 @pytest.mark.parametrize(
     "moved", [pytest.param((0,), marks=pytest.mark.long), pytest.param((1, 2), marks=pytest.mark.long), (0, 1, 2)]
 )
-def test_writes_go_on_while_controllers_move(cluster: Cluster, moved: tuple[int, ...]):
+def test_writes_continue_while_controllers_move(cluster: Cluster, moved: tuple[int, ...]):
     cluster.form(3)
     write(cluster, 0, 1, 2, value=0)
     before = ids(cluster, 0)

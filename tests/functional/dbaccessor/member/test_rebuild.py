@@ -1,4 +1,4 @@
-"""rebuild-cluster on real controllers: refused while there is a quorum, and what becomes of the others afterwards."""
+"""rebuild-cluster on real controllers: it is refused while there is a quorum, and the others rejoin afterwards."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def rebuild(cluster: Cluster, n: int, *, force: bool = False) -> tuple[bool, str
 
 @contextlib.contextmanager
 def not_startable(cluster: Cluster, *numbers: int) -> Iterator[None]:
-    """Lock the data of their nodes, so that controllerd runs and answers there without a node."""
+    """Lock their nodes' data, so that controllerd runs and responds on them without a node."""
     with contextlib.ExitStack() as held:
         for n in numbers:
             lock = held.enter_context((cluster.state_dir(n) / "dqlite" / "dqlite-lock").open("a"))

@@ -129,7 +129,7 @@ def test_member_losing_large_packets_is_reported_and_leaves_no_margin(tmp_path):
 
 
 async def change_roles_as_fast_as_it_goes(cluster: Cluster, count: int, seconds: float) -> int:
-    """Give every follower one role after the other, from outside. Returns how many changes were carried out."""
+    """Cycle every follower through the roles from outside. Return the number of changes made."""
     loop = asyncio.get_running_loop()
     connector = cluster.connector(*range(count))
     end, changes = loop.time() + seconds, 0
@@ -164,7 +164,7 @@ def test_roles_converge_despite_changes_by_a_client(cluster: Cluster):
 
 
 async def write_rows(cluster: Cluster, n: int, count: int) -> None:
-    """Write so many rows, each an entry of the log, over one connection to the node of `n`, which leads."""
+    """Write this many rows, one log entry each, over one connection to the leader `n`."""
     connection = await cluster.connector(n).to_leader(deadline=asyncio.get_running_loop().time() + 10)
     with contextlib.closing(connection):
         await connection.open_database("missed")
@@ -193,7 +193,7 @@ def test_lagging_voter_and_other_follower_elect_a_leader(cluster: Cluster):
 
 
 async def has_role(connector: OutsideConnector, of: Member, role: Role, by: str) -> bool:
-    """Whether a member has this role by the log of the node `by`. False if that node does not answer in time."""
+    """Return whether a member has this role in the log of node `by`, or False if that node does not respond in time."""
     try:
         connection = await connector.to_member(by, deadline=asyncio.get_running_loop().time() + 5)
         with contextlib.closing(connection):

@@ -1,4 +1,4 @@
-"""Controllers whose machines were set back to an old snapshot: in the end, all of them have the leader's rows."""
+"""Controllers whose machines were rolled back to an old snapshot. All of them end up with the leader's rows."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def whole(cluster: Cluster) -> bool:
 
 
 @pytest.mark.parametrize("returns", ["the leader", "a follower"])
-def test_returning_member_takes_the_rows_of_two_set_back_members(cluster: Cluster, returns: str):
+def test_returning_member_takes_the_rows_of_two_rolled_back_members(cluster: Cluster, returns: str):
     cluster.form(3)
     insert(cluster, range(3), [1])
     leader = cluster.leader(0)
@@ -56,7 +56,7 @@ def test_returning_member_takes_the_rows_of_two_set_back_members(cluster: Cluste
 
 
 @pytest.mark.parametrize("frozen", ["the leader", "a follower"])
-def test_frozen_member_takes_the_rows_of_two_set_back_members(cluster: Cluster, frozen: str):
+def test_frozen_member_takes_the_rows_of_two_rolled_back_members(cluster: Cluster, frozen: str):
     """The two elect a leader in a term that the third one knows already. Raft alone would mix the logs."""
     cluster.form(3)
     insert(cluster, range(3), [1])
@@ -86,7 +86,7 @@ def test_frozen_member_takes_the_rows_of_two_set_back_members(cluster: Cluster, 
         assert rows(cluster, range(3)) == list(range(1, 20)), f"controller {n} leads"
 
 
-def test_founder_set_back_to_single_member_state_rejoins(cluster: Cluster):
+def test_first_member_rolled_back_to_single_member_state_rejoins(cluster: Cluster):
     cluster.form(1)
     cluster.snapshot(0)
     cluster.configure(range(3))
@@ -104,7 +104,7 @@ def test_founder_set_back_to_single_member_state_rejoins(cluster: Cluster):
     assert rows(cluster, range(3)) == [1, 2, 3]
 
 
-def test_status_names_the_members_that_got_their_replaced_disks_back_and_its_remedy_works(tmp_path):
+def test_status_names_members_running_on_replaced_disks_and_its_remedy_works(tmp_path):
     with Cluster(tmp_path, mode=Mode.IN_PROCESS) as cluster:
         cluster.form(3)
         for n in (1, 2):

@@ -1,4 +1,4 @@
-"""Raft messages stop arriving without an error. The connection ends soon, so that a new one can replace it."""
+"""Raft messages stop arriving without an error. The connection is soon closed, so that a new one can replace it."""
 
 from __future__ import annotations
 
@@ -74,5 +74,5 @@ asyncio.run(play(Path(sys.argv[1]), sys.argv[2] == "tls"))
 
 
 @pytest.mark.parametrize("how", [pytest.param("clear", marks=pytest.mark.long), "tls"])
-def test_a_raft_connection_on_which_nothing_arrives_ends_soon(tmp_path: Path, how: str):
+def test_silent_raft_connection_is_closed_soon(tmp_path: Path, how: str):
     print(private_network.run_isolated(STORY, tmp_path, how))

@@ -1,4 +1,4 @@
-"""After a quorum is lost for good: which member goes on alone, which waits, and which stays out."""
+"""After a quorum is permanently lost: which member continues alone, which waits, and which stays out."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ HOLD_SECONDS = timing.for_latency(timing.LATENCY_DEFAULT_MS).hold_seconds
 
 
 @pytest.mark.long
-def test_last_survivor_goes_on_alone_and_old_members_stay_out(cluster):
+def test_last_survivor_continues_alone_and_old_members_stay_out(cluster):
     cluster.form(3)
     write(cluster, 0, 1, 2, value=1)
     tag = cluster.status(0)["cluster"]["epoch"]["tag"]
@@ -79,7 +79,7 @@ def test_two_voters_of_a_superseded_epoch_form_no_quorum(cluster):
 
 
 def stays_out(cluster: Cluster, n: int, why: str) -> None:
-    """This survivor waits, says why and names the tool; and it does so still when it had every chance to go on."""
+    """Check that the survivor waits, gives the reason and names the tool, even after it had time to continue alone."""
 
     def says_so() -> bool:
         return any(w["for"] == "leader" and why in w["reason"] for w in cluster.status(n).get("waits", []))
@@ -111,7 +111,7 @@ def test_surviving_spare_waits_and_names_hactl_recover(cluster):
 
 
 def told(cluster: Cluster, n: int, *, voters: int) -> dict[str, Any]:
-    """What controller n tells its charm once there are so many voters."""
+    """Return what controller n reports to its charm once there are this many voters."""
 
     def state() -> dict[str, Any]:
         return cluster.request(n, "GET", "/db-state")[1]
@@ -121,7 +121,7 @@ def told(cluster: Cluster, n: int, *, voters: int) -> dict[str, Any]:
 
 
 def advice(newest: dict[str, Any], voters: Iterable[int]) -> dict[str, Any]:
-    """This state as a configuration has it, with other voters."""
+    """Return this state in the form used by a configuration, with different voters."""
     return {
         "db-voters": [str(n) for n in voters],
         "db-epoch": newest["epoch"]["number"],
@@ -131,7 +131,7 @@ def advice(newest: dict[str, Any], voters: Iterable[int]) -> dict[str, Any]:
 
 
 @pytest.mark.long
-def test_survivor_with_log_newer_than_published_goes_on_alone(cluster):
+def test_survivor_with_log_newer_than_published_continues_alone(cluster):
     """The charm knows only the earlier voters. The survivor's log is newer than that report."""
     cluster.form(3)
     write(cluster, 0, 1, 2, value=0)
@@ -169,7 +169,7 @@ def test_survivor_with_outdated_log_waits_and_names_hactl_recover(cluster):
 
 
 def insist(cluster: Cluster, n: int, value: int) -> None:
-    """Write until it is surely written: a leader that has just lost its followers leaves a write in doubt."""
+    """Retry until the write is confirmed. A leader that has just lost its followers leaves a write in doubt."""
     until = time.monotonic() + 20
     while True:
         try:

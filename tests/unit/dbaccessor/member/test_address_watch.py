@@ -1,4 +1,4 @@
-"""`AddressWatch` of controller a, with a real roster, presence and peer watch, and scripted answers."""
+"""Controller a's `AddressWatch`, with a real roster, advertisement and peer watch, and scripted responses."""
 
 import asyncio
 from types import SimpleNamespace
@@ -171,7 +171,7 @@ def test_a_process_without_the_epoch_does_not_displace_the_member(play):
     play(story)
 
 
-def test_a_process_waits_while_its_member_runs_elsewhere_and_for_good_once_barred(play):
+def test_process_waits_while_its_member_runs_elsewhere_and_permanently_once_barred(play):
     async def story(scene):
         plain = scene.says[B]
 

@@ -1,4 +1,4 @@
-"""`ClusterView`: whose answer gives the leader and the members, and which members are ailing."""
+"""`ClusterView`: whose response determines the leader and the members, and which members are unhealthy."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ MEMBERS = tuple(MemberFact(100 + n, name, "voter" if n else "spare") for n, name
 
 
 def answer(n: int, leader: int, members: tuple[MemberFact, ...] = MEMBERS) -> Answer:
-    """What controller `n` says while it follows controller `leader`, or leads itself."""
+    """Return controller `n`'s response while it follows controller `leader`, or is the leader itself."""
     said = Answer(accepted=True, controller_id=str(n), cluster_uuid=ME.cluster_uuid, epoch=ME.epoch, running=True)
     return msgspec.structs.replace(
         said, dqlite_id=100 + n, name=NAMES[n], leader=NAMES[leader], leading=n == leader, members=members
@@ -66,7 +66,7 @@ def test_an_unsettled_member_is_not_relied_on_but_needs_no_restart():
     assert has_facts(cluster_view.ailing[101], "not heard", "leader")
 
 
-def test_a_member_whose_restore_was_withdrawn_is_said_to_run():
+def test_member_whose_restore_was_withdrawn_is_reported_as_running():
     withdrawn = Answer(accepted=True, controller_id="1", cluster_uuid=ME.cluster_uuid, holds_data=True)
 
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": withdrawn, "2": answer(2, leader=2)})

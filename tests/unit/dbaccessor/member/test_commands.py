@@ -1,4 +1,4 @@
-"""An operator's commands. After a failure that needs a new process, the caller is answered and the worker ends."""
+"""Operator commands. After a failure that needs a new process, the caller gets a response and the worker exits."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ def test_rebuild_is_done_once_the_epoch_changed_even_if_start_fails(
 @pytest.mark.parametrize(
     ("alive", "ailing", "heir"), [({1, 2, 3}, {}, "controller-1-2"), ({1, 2}, {}, ""), ({1, 2, 3}, {3: "full"}, "")]
 )
-def test_give_leadership_away_needs_a_quorum_without_this_node(
+def test_leadership_transfer_needs_a_quorum_without_this_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, alive: set[int], ailing: dict[int, str], heir: str
 ):
     monkeypatch.setattr(
@@ -236,7 +236,7 @@ def view_of(*roles: str, leader: str = "controller-1-2") -> ClusterView:
 
 
 @pytest.mark.parametrize(("error", "fact"), [(TimeoutError(), "no leader removed"), (OSError("reset"), "reset")])
-def test_a_failed_leave_says_why_and_the_node_stays_a_member(tmp_path: Path, monkeypatch, error, fact):
+def test_failed_leave_gives_a_reason_and_the_node_stays_a_member(tmp_path: Path, monkeypatch, error, fact):
     monkeypatch.setattr("dbaccessor.member.commands.request_removal", AsyncMock(side_effect=error))
     made = commands(Store(tmp_path))
     made.store.save_identity(ME)

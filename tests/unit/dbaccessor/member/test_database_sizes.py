@@ -1,4 +1,4 @@
-"""Which databases the leader measures, what that costs, and which it tells the other members about."""
+"""Which databases the leader measures, what that costs, and which it reports to the other members."""
 
 import asyncio
 from types import SimpleNamespace
@@ -15,7 +15,7 @@ MIB = 1 << 20
 
 
 class Leader:
-    """Stands in for the connector, and for its connections. A size of None makes the database unreadable."""
+    """A fake connector and its connections. A size of None makes the database unreadable."""
 
     def __init__(self, **sizes):
         self.sizes = {"controller": MIB, **sizes}
@@ -82,7 +82,7 @@ def test_library_without_a_commit_index_measures_in_every_round():
     assert all("shop" in leader.round() for _ in range(3))
 
 
-def test_unreadable_databases_do_not_keep_others_from_their_turn():
+def test_unreadable_databases_do_not_starve_the_others():
     leader = Leader(**{f"damaged-{n}": None for n in range(30)}, shop=MIB)
 
     for _ in range(3):
@@ -123,7 +123,7 @@ def test_new_limit_counts_without_a_commit():
     assert leader.nearly_full() == ["shop"]
 
 
-def test_only_the_fullest_are_told_to_other_members():
+def test_only_the_fullest_are_reported_to_other_members():
     leader = Leader(**{f"app-{n}": (5000 - n) * MIB for n in range(11)})
 
     leader.round()

@@ -1,4 +1,4 @@
-"""The leader's work through the deleted databases that could not shrink at once."""
+"""How the leader processes deleted databases that could not be shrunk immediately."""
 
 import asyncio
 import contextlib

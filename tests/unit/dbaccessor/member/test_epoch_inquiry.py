@@ -1,4 +1,4 @@
-"""Which answers count at the first start on restored data."""
+"""Which responses count at the first start on restored data."""
 
 import asyncio
 from unittest.mock import Mock

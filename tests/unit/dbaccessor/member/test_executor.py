@@ -30,7 +30,7 @@ START = actions.Start("starts")
 
 
 class DiskOf:
-    """A disk whose free space is what the test says."""
+    """A fake disk whose free space is set by the test."""
 
     def __init__(self) -> None:
         self.free = self.problem = ""
@@ -44,7 +44,7 @@ class DiskOf:
 
 
 class RefusedNode:
-    """Starts, or raises what the test says."""
+    """A fake node that starts, or raises the error set by the test."""
 
     def __init__(self) -> None:
         self.starts = 0

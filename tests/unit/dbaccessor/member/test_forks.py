@@ -1,4 +1,4 @@
-"""A forked child gives up the node's descriptors, and keeps all others."""
+"""A forked child releases the node's descriptors, and keeps all others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Leaving the cluster for good, and choosing the next leader in a handover."""
+"""Leaving the cluster permanently, and choosing the next leader in a handover."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_handover_picks_varying_voters_so_two_leavers_do_not_loop():
     assert heirs(frozenset({1, 2, 3, 5}), 100) == {2, 3}
 
 
-def test_leadership_goes_to_a_sound_voter_that_stays_if_there_is_one():
+def test_leadership_goes_to_a_healthy_remaining_voter_if_there_is_one():
     assert heirs(frozenset({1, 2, 3, 4}), 20, ailing={2}, retiring={3}) == {4}
     assert heirs(frozenset({1, 2, 3}), 20, ailing={2}, retiring={3}) == {3}
 
@@ -100,7 +100,7 @@ def test_request_removal_refuses_the_last_member():
     assert outcome == Outcome(False, "this is the last member")
 
 
-def test_request_removal_outlasts_a_failed_transfer_and_a_lost_answer():
+def test_request_removal_survives_a_failed_transfer_and_a_lost_response():
     me = SimpleNamespace(dqlite_id=1, name="controller-0-1", controller_id="0")
     view = SimpleNamespace(removed=False, leader="", members=MEMBERS)
     leaders = [SimpleNamespace(leader=member.name) for member in MEMBERS[:2]]

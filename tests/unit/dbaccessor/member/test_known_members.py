@@ -1,4 +1,4 @@
-"""members.json: what a member remembers of the others, for times when none of them answers."""
+"""members.json: what a member remembers about the others, for use when none of them responds."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rows that say which node belongs to which controller, written and read back."""
+"""Writing and reading the rows that map controllers to nodes."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_node_rows_and_dropped_members_are_read_in_one_query():
     assert len(asked) == 3
 
 
-def test_a_node_may_join_before_the_founder_has_written_its_row():
+def test_node_may_join_before_the_first_member_has_written_its_row():
     database = cast(Any, SqliteDatabase())
     request = SimpleNamespace(controller_id="1", dqlite_id=101, name="controller-1-101", address="10.0.0.11")
 

@@ -1,4 +1,4 @@
-"""`PeerWatch`: when a fresh round of polling begins, and which answers count as news."""
+"""`PeerWatch`: when a new polling round starts, and which responses count as news."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_requested_round_begins_right_after_the_current_one():
 
 
 class Scripted:
-    """A conversation with the controller at one address. What it says next stands in `says`, by address."""
+    """A fake conversation with the controller at one address. `says` holds the next response, by address."""
 
     says: ClassVar[dict[str, Answer | DialError]] = {}
 
@@ -90,7 +90,7 @@ def watch(targets: dict[str, str], on_news: Callable[[], None] = lambda: None) -
     return PeerWatch(DIALER, lambda: targets, on_news)
 
 
-def test_a_round_that_brings_the_same_answers_is_no_news(says: dict[str, Answer | DialError]):
+def test_round_with_the_same_responses_is_not_news(says: dict[str, Answer | DialError]):
     async def play() -> list[bool]:
         made = watch({"1": "10.0.0.1"})
         return [await made._ask_all() for _ in range(3)]

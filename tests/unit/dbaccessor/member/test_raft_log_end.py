@@ -1,4 +1,4 @@
-"""`LogEnd` reports the end of the own log only while the log does not change, and only if it is certain."""
+"""`LogEnd` reports the end of the local log only while the log is not changing, and only if the end is certain."""
 
 from __future__ import annotations
 

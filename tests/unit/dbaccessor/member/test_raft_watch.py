@@ -1,4 +1,4 @@
-"""`RaftWatch`: which exchanges of raft messages are a fault of the local node, and when the node restarts."""
+"""`RaftWatch`: which raft message exchanges indicate a fault in the local node, and when the node restarts."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_node_that_ignores_its_leader_restarts_and_is_faulty_until_it_follows(ro
 
 
 @pytest.mark.parametrize("role", ["voter", "stand-by"])
-def test_node_that_was_busy_while_its_leader_spoke_does_not_restart(role: str):
+def test_node_that_was_busy_while_its_leader_sent_messages_does_not_restart(role: str):
     """It has replayed its log for seconds, and the leader has stepped down meanwhile."""
     node = Follower(role)
     node.has_stopped = True
@@ -111,7 +111,7 @@ def test_slow_install_of_a_snapshot_is_a_fault_only_if_it_fails(outcome: tuple[i
     assert node.after(2) == fault
 
 
-def test_late_refusal_of_a_heartbeat_at_the_snapshots_index_is_no_failed_install():
+def test_late_rejection_of_a_heartbeat_at_the_snapshot_index_is_not_a_failed_install():
     node = Follower("stand-by")
     node.hear(memoryview(raft_messages.heartbeat(3) + SNAPSHOT))
 

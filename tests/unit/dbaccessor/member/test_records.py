@@ -162,7 +162,7 @@ def test_remember_with_a_stale_view_keeps_dropped_members(tmp_path: Path, monkey
 def test_a_node_is_forgotten_when_its_controller_has_joined_with_another_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
-    """Else `hactl recover` would ask for the data of nodes that no longer exist. Controller 2 is joining."""
+    """Otherwise `hactl recover` would ask for the data of nodes that no longer exist. Controller 2 is joining."""
     facts = (MemberFact(1, ME.name, "voter"), MemberFact(9, "controller-1-9", "voter"))
     records = records_of(Store(tmp_path), AddressBook())
     earlier = [Known("1", "controller-1-2"), Known("1", "controller-1-9", "10.0.0.11"), Known("3", "controller-3-4")]
@@ -179,7 +179,7 @@ def test_a_node_is_forgotten_when_its_controller_has_joined_with_another_one(
     assert found == {ME.name: "", "controller-1-9": "10.0.0.11", "controller-2-3": "", "controller-3-4": ""}
 
 
-def test_truncation_of_uncommitted_entries_is_no_missing_segment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_truncation_of_uncommitted_entries_is_not_a_missing_segment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     store = Store(tmp_path)
     store.data_dir.mkdir()
     committed, uncommitted = raft_logs.closed(store.data_dir, 1, 1, 1), raft_logs.closed(store.data_dir, 3, 1)
@@ -220,7 +220,7 @@ def test_remember_keeps_addresses_saved_during_its_query(tmp_path: Path, monkeyp
 def test_only_the_leader_deletes_rows_of_departed_non_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, leader: str, left: set[str]
 ):
-    """Controller 1 has departed and is a member still. Controller 4 is none yet: it may be joining."""
+    """Controller 1 has departed but is still a member. Controller 4 is not a member yet, but may be joining."""
     members = tuple(MemberFact(i + 1, f"controller-{i}-{i + 1}", "voter") for i in range(2))
     there = {str(i): node_rows.NodeRow(str(i), f"controller-{i}-{i + 1}", "", 5) for i in range(5)}
 

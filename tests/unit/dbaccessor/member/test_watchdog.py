@@ -6,7 +6,7 @@ from unittest.mock import MagicMock
 from dbaccessor.member import watchdog
 
 
-def test_a_member_without_a_cpu_timer_warns_and_goes_on(monkeypatch, caplog):
+def test_member_without_a_cpu_timer_warns_and_continues(monkeypatch, caplog):
     libc = MagicMock()
     libc.__getitem__.return_value = 0
     libc.timer_create.return_value = -1

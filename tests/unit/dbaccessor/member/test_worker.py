@@ -1,4 +1,4 @@
-"""`Worker`: a failed step is shown and retried without ending the node. When a leader's node is restarted."""
+"""`Worker`: a failed step is reported and retried without stopping the node, and when a node is restarted."""
 
 from __future__ import annotations
 
@@ -105,8 +105,8 @@ def test_interrupted_disk_change_is_finished_before_a_node_starts(tmp_path: Path
     assert seen == [(me, None)], "no poll and no decision came before the change was finished"
 
 
-def test_bootstrap_whose_last_sync_fails_goes_on_to_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """The identity was written, but its folder could not be synced. The identity and its data both exist."""
+def test_bootstrap_whose_last_sync_fails_still_starts_the_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """The identity was written, but its directory could not be synced. The identity and its data both exist."""
     founding = NAMED | {"bootstrapped": False, "db-bind-addresses": {"0": "127.0.0.1"}}
     (tmp_path / FILE_NAME).write_text(yaml.safe_dump(founding))
     save, done = Store.save_identity, []
@@ -292,7 +292,7 @@ def test_connection_problem_names_listen_failure_and_missing_certificate(tmp_pat
     assert "the charm writes it" in said[2][1]
 
 
-def test_a_second_process_of_a_member_stops_its_node_and_says_why(tmp_path: Path):
+def test_second_process_of_a_member_stops_its_node_and_reports_why(tmp_path: Path):
     wait = actions.Wait("duplicate", "another process is this member")
     stops: list[str] = []
 

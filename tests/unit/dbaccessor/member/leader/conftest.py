@@ -1,4 +1,4 @@
-"""The rows of the nodes, as a set of names."""
+"""A fake for the node rows, which stores them as a set of names."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from dbaccessor.state.identity import controller_of
 
 @pytest.fixture(autouse=True)
 def rows(monkeypatch: pytest.MonkeyPatch) -> set[str]:
-    """The rows of joining nodes, which are written before a node is added."""
-    there: set[str] = set()
+    """Return the names of the nodes that have a row. A joining node's row is written before the node is added."""
+    names: set[str] = set()
 
     async def record(_: object, request: MembershipRequest, generation: int) -> None:
         assert generation == 5
-        there.add(request.name)
+        names.add(request.name)
 
     async def delete(_: object, name: str) -> None:
-        there.discard(name)
+        names.discard(name)
 
     async def read(_: object) -> tuple[tuple[node_rows.NodeRow, ...], tuple[()]]:
-        return tuple(node_rows.NodeRow(controller_of(name), name, "", 5) for name in sorted(there)), ()
+        return tuple(node_rows.NodeRow(controller_of(name), name, "", 5) for name in sorted(names)), ()
 
     monkeypatch.setattr(node_rows, "record_joining", record)
     monkeypatch.setattr(node_rows, "rows", read)
     monkeypatch.setattr(node_rows, "delete", delete)
-    return there
+    return names

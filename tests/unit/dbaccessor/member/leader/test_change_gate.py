@@ -1,4 +1,4 @@
-"""No code gets around the gate. tests/functional/dbaccessor/member/test_change_gate.py tests the gate itself."""
+"""No code bypasses the gate. tests/functional/dbaccessor/member/test_change_gate.py tests the gate itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests to join and to leave: one change at a time, none that costs the quorum."""
+"""Join and leave requests: changes are made one at a time, and never cost the quorum."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_a_voter_that_leaves_is_replaced_before_it_is_removed():
     assert leader.requests == ["assign 103 voter", "assign 101 stand-by", "remove 101"]
 
 
-def test_departed_members_are_removed_one_at_a_time_the_silent_first():
+def test_departed_members_are_removed_one_at_a_time_silent_ones_first():
     leader = Leader([named(n, Role.VOTER if n < 3 else Role.STANDBY) for n in range(5)], alive={0, 1, 3, 4})
     leader.conf = msgspec.structs.replace(CONF, departed=("1", "2", "4"))
 
@@ -53,7 +53,7 @@ def test_departed_members_are_removed_one_at_a_time_the_silent_first():
     assert leader.requests == ["remove 102", "assign 103 voter", "remove 101", "remove 104"]
 
 
-def test_departed_voters_that_answer_are_all_replaced_before_one_is_removed():
+def test_responding_departed_voters_are_all_replaced_before_one_is_removed():
     """Otherwise one voter would be left in between, and new writes would be on its disk alone."""
     leader = Leader([named(n, Role.VOTER if n < 3 else Role.STANDBY) for n in range(5)])
     leader.conf = msgspec.structs.replace(CONF, departed=("1", "2"))
@@ -122,7 +122,7 @@ def test_departed_or_unlisted_joiner_and_non_leader_are_refused():
     assert leader.requests == []
 
 
-def test_unlisted_standalone_joiner_is_told_the_command_that_lets_it_in():
+def test_unlisted_standalone_joiner_is_told_which_command_adds_it():
     leader = Leader([named(0)])
     leader.conf = msgspec.structs.replace(CONF, db_bind_addresses={"0": "10.0.0.10"}, application="", changes=Changes())
 

@@ -72,9 +72,7 @@ def asked(
         ({0: "voter", **{10 + n / 2: f"{n} nodes" for n in range(10)}}, [11, 14.5]),
     ],
 )
-def test_a_headline_that_lasts_is_shown_within_seconds(
-    clock: list[float], texts: dict[float, str], moments: list[float]
-):
+def test_persistent_headline_is_shown_within_seconds(clock: list[float], texts: dict[float, str], moments: list[float]):
     assert asked(clock, texts) == moments
 
 

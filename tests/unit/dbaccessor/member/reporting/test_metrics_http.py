@@ -74,7 +74,7 @@ def test_a_silent_connection_times_out(monkeypatch):
     beside_a_server(play)
 
 
-def test_the_end_of_the_server_closes_an_idle_connection(monkeypatch):
+def test_stopping_the_server_closes_an_idle_connection(monkeypatch):
     monkeypatch.setattr(metrics_http, "_ANSWER_SECONDS", 3600)
 
     async def play():

@@ -110,7 +110,7 @@ def section_of(view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
 
 
 def view_of(own, members, answering, leader, changes, unchanged_seconds=600.0):
-    """The view of controller 0. `changes` has, by controller, what it answers beyond the ordinary."""
+    """Return controller 0's view. `changes` overrides fields in each controller's response."""
     facts = tuple(MemberFact(m.dqlite_id, m.name, str(m.role)) for m in members)
     usual = {"accepted": True, "running": True, "cluster_uuid": own.cluster_uuid, "epoch": own.epoch, "leader": leader}
     answers = {str(n): Answer(**{**usual, "dqlite_id": 100 + n, **changes.get(n, {})}) for n in answering}
@@ -120,7 +120,7 @@ def view_of(own, members, answering, leader, changes, unchanged_seconds=600.0):
 
 
 def told(answering: set[int], leader: str = "", state: str = "member", **more: Any) -> tuple[str, str, str]:
-    """The health of controller 0's cluster, what is wrong and what to do, while these controllers' nodes answer."""
+    """Return the health, problem and advice for controller 0's cluster while these controllers' nodes respond."""
     own = msgspec.structs.replace(ME, state=state)
     view = view_of(own, MEMBERS, answering, leader, more.get("answers", {}), more.get("unchanged_seconds", 600.0))
     section = section_of(view, **more)
@@ -180,7 +180,7 @@ def test_voter_that_stores_nothing_is_named_and_leaves_no_margin(answers, cause)
     assert section.advice.startswith(f"controller 2: {cause}")
 
 
-def test_a_cluster_beside_a_rival_epoch_is_not_healthy():
+def test_cluster_with_a_rival_epoch_is_not_healthy():
     rival = {"epoch": Epoch(ME.epoch.number, "another"), "leader": NAMES[2]}
 
     section = section_of(view_of(ME, MEMBERS[:1], {0, 2}, LEADER, {2: rival}))
@@ -215,7 +215,7 @@ def test_lost_quorum_has_the_same_text_in_status_and_wait():
     assert (wait.reason, wait.remedy) == told({0}, conf=NAMED)[1:]
 
 
-def test_controllers_are_in_the_order_of_their_numbers():
+def test_controllers_are_sorted_numerically():
     ids = ["10", "0", "2", "1"]
     members = tuple(Member(100 + int(i), f"controller-{i}-{100 + int(i)}", Role.VOTER) for i in ids)
     view = view_of(ME, members, {0}, "", {})
