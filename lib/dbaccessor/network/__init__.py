@@ -1,1 +1,1 @@
-"""What both ends of a connection to a member need: name resolution, TLS, and the handshake."""
+"""Code shared by both ends of a connection to a member: name resolution, TLS and the handshake."""

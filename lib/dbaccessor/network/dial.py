@@ -25,14 +25,14 @@ from dbaccessor.support import transports
 from dbaccessor.support.text import host_port
 from dbaccessor.timing import Timing
 
-# Established connections notice a silent peer within this time. The kernel's defaults are minutes.
+# Established connections detect a silent peer within this time. The kernel's defaults take minutes.
 _SILENCE_SECONDS = 5
 _CLOSE_SECONDS = 1.0
-# A patient `Conversation` waits this many times `ask_seconds` for an answer, before it closes its connection.
+# A patient `Conversation` waits this many times `ask_seconds` for a response before closing its connection.
 _PATIENCE = 4
-# A conversation's connection may get another purpose only this soon after the handshake has checked the certificates.
+# A conversation's connection may be reused for another purpose only this soon after its certificates were checked.
 _REUSE_SECONDS = 2.0
-# The lookup of a name may take this part of `ask_seconds`, so that the caller learns what was too slow.
+# A DNS lookup may take this fraction of `ask_seconds`, so that the caller can tell which step was too slow.
 _LOOKUP_SHARE = 0.8
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -43,15 +43,15 @@ class DialError(ConnectionError):
 
 
 class Distrusted(DialError):
-    """The other controller runs, but one of the two does not accept the other's certificate."""
+    """The other controller is running, but one side rejects the other's certificate."""
 
 
 class Barred(DialError):
-    """The process that answers is not the one that runs this member."""
+    """The responding process is not the one that runs this member."""
 
 
 class RefusedByPeer(DialError):
-    """The other controller answered, but refused the request. `answer` contains that controller's identity."""
+    """The other controller responded, but refused the request. `answer` contains that controller's identity."""
 
     def __init__(self, message: str, answer: Answer) -> None:
         super().__init__(message)
@@ -72,9 +72,11 @@ class Caller:
         return node_name(self.controller_id, self.dqlite_id) if self.dqlite_id else ""
 
     def awaits(self, name: str, answer: Answer) -> bool:
-        """Return whether `answer` comes from the node `name` of this cluster, and says that `name` does not run yet."""
-        same = answer.cluster_uuid == self.cluster_uuid and answer.epoch == self.epoch and answer.superseded is None
-        return same and answer.name == name and not answer.running
+        """Return whether `answer` comes from this cluster's node `name`, and reports that it is not running yet."""
+        is_same_epoch = (
+            answer.cluster_uuid == self.cluster_uuid and answer.epoch == self.epoch and answer.superseded is None
+        )
+        return is_same_epoch and answer.name == name and not answer.running
 
     def hello(
         self,
@@ -92,9 +94,9 @@ class Caller:
 
 @dataclass(frozen=True)
 class AddressBook:
-    """The newest known address of each controller id. Replace it as a whole, because other threads read it.
+    """The newest known address of each controller. Replace it instead of mutating it, as other threads read it.
 
-    `port` applies to the addresses without one.
+    `port` is the default for addresses that do not specify one.
     """
 
     port: int = 17666
@@ -112,7 +114,7 @@ class AddressBook:
 
 
 @dataclass(frozen=True)
-class _Opened:
+class _Connection:
     streams: Streams
     peer: tls_contexts.Peer | None
     endpoint: Endpoint
@@ -127,10 +129,11 @@ class _Opened:
 class Dialer:
     """Opens connections for one controller. The worker replaces `caller` and `book` when they change.
 
-    `keyring` holds the certificates; None switches TLS off. `on_answer` gets every answer, and must be thread-safe.
-    Each question for an identity names the `dropped` members, because they may not know this controller's address.
+    `keyring` holds the certificates, or is None to disable TLS. `on_answer` is called with every response, and must be
+    thread-safe. Each identity request lists the `dropped` members, because they may not know this controller's address.
     Without TLS, only loopback addresses are dialled, unless `may_leave_in_clear` is set. `address`, `process` and
-    `barred` are as in this controller's Answer. With `hides_epoch`, a Hello names no cluster, and supersedes no member.
+    `barred` are as in this controller's Answer. With `hides_epoch`, a Hello omits the cluster and epoch, and so
+    supersedes no member.
     """
 
     caller: Caller
@@ -166,7 +169,7 @@ class Dialer:
         return {i: address for i, address in self.book.addresses.items() if i != own_id}
 
     def encode(self, hello: Hello) -> bytes:
-        """Return the frame for this Hello, which then also says where and in which process the caller runs."""
+        """Return the frame for this Hello, with the caller's address and process added."""
         if self.hides_epoch:
             hello = msgspec.structs.replace(hello, cluster_uuid="", epoch=None, dropped=())
         return handshake.encode(
@@ -189,11 +192,11 @@ class Dialer:
     async def announce(self, address: str, absence: str) -> None:
         """Tell the controller at `address` that this one is about to stop. A failure is ignored. Has no deadline."""
         with contextlib.suppress(OSError, EOFError):
-            opened = await self._open(address, None)
+            connection = await self._open(address, None)
             try:
-                await self._greet(opened, Hello(purpose="identity", absence=absence, **vars(self.caller)))
+                await self._greet(connection, Hello(purpose="identity", absence=absence, **vars(self.caller)))
             finally:
-                opened.abort()
+                connection.abort()
 
     async def open_client(
         self, name: str, token: int = 0, is_extra: bool = False, reuse: Conversation | None = None
@@ -224,9 +227,11 @@ class Dialer:
         return address
 
     async def connect(self, address: str, limit_seconds: float | None = None) -> tuple[socket.socket, Endpoint]:
-        """Look the address up, and return a non-blocking socket to its first endpoint that accepts. Raises OSError."""
-        *earlier, last = await lookup.resolve(address, self.book.port, self.lookup_seconds, local_only=self.local_only)
-        for endpoint in earlier:
+        """Resolve the address, and return a non-blocking socket to the first endpoint that accepts. Raises OSError."""
+        *other_endpoints, last = await lookup.resolve(
+            address, self.book.port, self.lookup_seconds, local_only=self.local_only
+        )
+        for endpoint in other_endpoints:
             with contextlib.suppress(OSError):
                 return await _connect(endpoint, self.timing.reach_seconds), endpoint
         return await _connect(last, limit_seconds), last
@@ -242,34 +247,34 @@ class Dialer:
     ) -> Streams:
         """Return a stream to the node `name`, whose controller has accepted `purpose`. Raises DialError.
 
-        If possible, this takes the connection of the conversation `reuse`, which saves a TLS handshake.
+        If possible, this takes over the connection of the `reuse` conversation, which saves a TLS handshake.
         """
         address = self.address_of(name)
-        opened: _Opened | None = None
+        connection: _Connection | None = None
         try:
             async with asyncio.timeout(self.connect_seconds):
                 hello = self.caller.hello(purpose, name, request, token=token, is_extra=is_extra)
                 answer = None
-                if reuse is not None and (opened := reuse._detach(controller_of(name))) is not None:
+                if reuse is not None and (connection := reuse._detach(controller_of(name))) is not None:
                     try:
-                        answer = await self._greet(opened, hello)
+                        answer = await self._greet(connection, hello)
                     except (OSError, EOFError):
-                        opened.abort()  # A crowded or restarted controller has closed it, and may accept a new one.
-                if opened is None or answer is None:
-                    opened = await self._open(address, controller_of(name))
-                    answer = await self._greet(opened, hello)
+                        connection.abort()  # A busy or restarted controller closed it, but may accept a new one.
+                if connection is None or answer is None:
+                    connection = await self._open(address, controller_of(name))
+                    answer = await self._greet(connection, hello)
                 if not answer.accepted:
                     raise RefusedByPeer(f"{name} refused the connection: {answer.reason}", answer)
         except BaseException as error:
-            if opened is not None:
-                opened.endpoint.avoid()
-                opened.abort()
+            if connection is not None:
+                connection.endpoint.avoid()
+                connection.abort()
             if isinstance(error, (OSError, EOFError, BadCredentials)) and not isinstance(error, DialError):
                 raise DialError(f"{name} at {address}: {describe(error)}") from error
             raise
-        return opened.streams
+        return connection.streams
 
-    async def _open(self, address: str, controller_id: str | None) -> _Opened:
+    async def _open(self, address: str, controller_id: str | None) -> _Connection:
         """Connect to `controller_id` (None: to any controller). Raises OSError or BadCredentials."""
         contexts = self.keyring.current() if self.keyring is not None else None
         stream, endpoint = await self.connect(address)
@@ -287,10 +292,10 @@ class Dialer:
             if writer is not None:
                 transports.abort(writer.transport)
             raise
-        return _Opened((reader, writer), peer, endpoint, contexts, time.monotonic())
+        return _Connection((reader, writer), peer, endpoint, contexts, time.monotonic())
 
-    async def _greet(self, opened: _Opened, hello: Hello) -> Answer:
-        (reader, writer), peer = opened.streams, opened.peer
+    async def _greet(self, connection: _Connection, hello: Hello) -> Answer:
+        (reader, writer), peer = connection.streams, connection.peer
         writer.write(self.encode(hello))
         await writer.drain()
         answer = handshake.decode(Answer, await _read_frame(reader))
@@ -302,16 +307,17 @@ class Dialer:
         return answer
 
     def check_user(self, stream: socket.socket, answer: Answer) -> None:
-        """Raise ConnectionError if, without TLS, another user's program has accepted this call.
+        """Raise ConnectionError if TLS is off and another user's program has accepted this connection.
 
-        It would get the rows, or could announce a newer epoch. A client of root may call any user's member.
+        Such a program would receive the rows, or could announce a newer epoch. A client running as root may connect to
+        any user's member.
         """
         is_exempt = self.keyring is not None or (os.geteuid() == 0 and not self.caller.dqlite_id)
         if answer.accepted and not is_exempt and not peer_user.is_trusted(stream):
             raise ConnectionError("it closed the connection, or is running as another user")
 
     def note(self, answer: Answer, peer: tls_contexts.Peer | None = None) -> None:
-        """Pass the answer to `on_answer`. Raises DialError if the answer must not be believed."""
+        """Pass the response to `on_answer`. Raises DialError if the response cannot be trusted."""
         # A newer epoch would make this node give up its data. A removed controller must not be able to cause that.
         if peer is not None and peer.retired and newer_epoch(self.caller.epoch, answer.superseded or answer.epoch):
             raise DialError(
@@ -354,17 +360,17 @@ async def _open_tls(stream: socket.socket, context: ssl.SSLContext) -> Streams:
 
 
 class Conversation:
-    """Asks one controller for its identity, as often as needed. Uses one connection as long as it lasts.
+    """Repeatedly asks one controller for its identity, reusing one connection for as long as it lasts.
 
-    With `patient`, a question under TLS goes on for a while after its caller has given up, and its late answer is
-    dropped. Otherwise each timeout would cost a new handshake, which keeps an overloaded machine overloaded.
+    With `patient` and TLS, a request continues for a while after its caller has timed out, and the late response is
+    discarded. Otherwise each timeout would cost a new handshake, which keeps an overloaded machine overloaded.
     """
 
     def __init__(self, dialer: Dialer, address: str, *, patient: bool = False) -> None:
         self.address = address
         self._dialer = dialer
         self._patient = patient
-        self._open: _Opened | None = None
+        self._open: _Connection | None = None
         self._exchange: asyncio.Task[Answer] | None = None
 
     async def ask(self, entry: int = 0) -> Answer:
@@ -376,7 +382,7 @@ class Conversation:
                     await asyncio.wait([self._exchange])
                 if self._patient and dialer.keyring is not None:
                     self._exchange = asyncio.create_task(self._ask(entry))
-                    self._exchange.add_done_callback(lambda done: done.cancelled() or done.exception())
+                    self._exchange.add_done_callback(lambda task: task.cancelled() or task.exception())
                     answer = await asyncio.shield(self._exchange)
                 else:
                     answer = await self._ask(entry)
@@ -402,59 +408,59 @@ class Conversation:
                     try:
                         return await dialer._greet(self._open, hello)
                     except (OSError, EOFError):
-                        self._hang_up()  # The old connection has ended. The controller may still answer on a new one.
+                        self._disconnect()  # The old connection is closed, but a new one may still work.
                 self._open = await dialer._open(self.address, None)
                 return await dialer._greet(self._open, hello)
         except BaseException:
             if self._open is not None:
                 self._open.endpoint.avoid()
-            self._hang_up()
+            self._disconnect()
             raise
 
-    def _detach(self, controller_id: str) -> _Opened | None:
-        """Give the TLS connection away if it is idle, and as good as a new one to this controller."""
-        opened = self._open
+    def _detach(self, controller_id: str) -> _Connection | None:
+        """Hand over the TLS connection if it is idle, and equivalent to a new connection to this controller."""
+        connection = self._open
         keyring = self._dialer.keyring
         is_idle = self._exchange is not None and self._exchange.done()
-        if not is_idle or opened is None or opened.peer is None or keyring is None:
+        if not is_idle or connection is None or connection.peer is None or keyring is None:
             return None
-        is_fresh = time.monotonic() - opened.opened_at < _REUSE_SECONDS and opened.contexts is keyring.current()
-        if not is_fresh or opened.peer.controller_id != controller_id:
+        is_fresh = time.monotonic() - connection.opened_at < _REUSE_SECONDS and connection.contexts is keyring.current()
+        if not is_fresh or connection.peer.controller_id != controller_id:
             return None
         self._open = None
-        return opened
+        return connection
 
     @property
     def has_alternative(self) -> bool:
-        """Return whether the open connection leads to one of several IP addresses of a name."""
+        """Return whether the open connection is to one of several IP addresses of a host name."""
         return self._open is not None and self._open.endpoint.has_alternative
 
     def look_elsewhere(self) -> None:
-        """Close the connection, because the wrong controller answers. A name may have another IP address to try."""
+        """Close the connection because the wrong controller responded, and prefer the host's other IP addresses."""
         if self._open is not None:
             self._open.endpoint.avoid()
         self.close()
 
     def close(self) -> None:
-        """Do not call this while `ask` runs, unless that is cancelled."""
+        """Close the connection. Do not call this while `ask` is running, unless it has been cancelled."""
         if self._exchange is not None:
             self._exchange.cancel()
-        self._hang_up()
+        self._disconnect()
 
-    def _hang_up(self) -> None:
+    def _disconnect(self) -> None:
         if self._open is not None:
             self._open.abort()
             self._open = None
 
 
 def prepare(stream: socket.socket) -> None:
-    """Set the options of every connection between controllers: no Nagle delay, a short limit for a silent peer."""
+    """Set the socket options for a connection between controllers: no Nagle delay, and a short dead-peer timeout."""
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     transports.end_if_silent(stream, _SILENCE_SECONDS)
 
 
 def describe(error: BaseException) -> str:
-    """Return what went wrong, worded to follow the peer's name, as in "<peer>: no answer in time"."""
+    """Return what went wrong, worded to follow the peer's name, as in "<peer>: no response in time"."""
     if isinstance(error, TimeoutError):
         return "no response in time"
     if isinstance(error, asyncio.IncompleteReadError):

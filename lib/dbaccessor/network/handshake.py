@@ -1,23 +1,22 @@
-"""The first frame of every connection between controllers: who calls which node, in which cluster and epoch, and why.
+"""The first frame of every connection between controllers, which identifies the caller, the target and the purpose.
 
-A frame is the four bytes `HAC1`, a 32-bit little-endian length, and that many bytes of JSON. For every purpose, the
-caller first sends a Hello and gets an Answer. Even an Answer that refuses contains the identity and the epoch of its
-sender, so both sides learn about each other. Dqlite's own bytes come only after the Answer. TLS protects the whole
-connection (`dbaccessor.network.tls.tls_contexts`). The controller id in the Hello must be the one in the caller's
-certificate.
+A frame is the four bytes `HAC1`, a 32-bit little-endian length, and that many bytes of JSON. Whatever the purpose, the
+caller first sends a Hello and receives an Answer. Even a refusal contains its sender's identity and epoch, so both
+sides learn about each other. Dqlite's own bytes follow the Answer. TLS protects the whole connection
+(`dbaccessor.network.tls.tls_contexts`). The controller id in the Hello must match the caller's certificate.
 
-| purpose | what follows the answer |
+| purpose | what follows the Answer |
 |---|---|
 | identity | another Hello, or nothing. Every controller may ask, even if it is no longer a member |
 | raft, client | Dqlite's wire protocol, if the cluster UUID, the epoch and the dialled name agree |
-| terms | questions of one byte, and an answer to each (`dbaccessor.network.raft_terms`), under the same conditions |
-| read-index | the same, with the answers of `dbaccessor.dqlite.raft.read_index` |
+| terms | one-byte requests, and a response to each (`dbaccessor.network.raft_terms`), under the same conditions |
+| read-index | the same, with the responses of `dbaccessor.dqlite.raft.read_index` |
 | copy | the node's snapshot and log (`dbaccessor.dqlite.workarounds.data_copy`), under the same conditions |
 | membership | one Outcome, when the MembershipRequest in the Hello is done |
 | drain | one byte, when the open transactions have finished (`dbaccessor.member.proxy.drain`) |
-| program | the caller sends a Program, and gets reports of one byte (`dbaccessor.member.proxy.busy_programs`) |
+| program | the caller sends a Program, and receives one-byte reports (`dbaccessor.member.proxy.busy_programs`) |
 
-Any other purpose is refused (`dbaccessor.member.proxy.admission`). So a newer version must still work if an older
+Any other purpose is refused (`dbaccessor.member.proxy.admission`), so a newer version must still work if an older
 version refuses a new purpose.
 """
 
@@ -41,7 +40,7 @@ MAGIC = b"HAC1"
 HEADER = struct.Struct("<4sI")
 # The first byte of a TLS connection.
 HANDSHAKE = b"\x16"
-# The largest frame accepted, in bytes. Ours stay below it: with a hundred members, an Answer has about 10 kB.
+# The largest frame accepted, in bytes. Ours stay below it: with a hundred members, an Answer is about 10 kB.
 MAX_FRAME = 256 * 1024
 
 Purpose = Literal["identity", "raft", "client", "terms", "read-index", "copy", "membership", "drain", "program"]
@@ -54,7 +53,7 @@ class BadFrame(ConnectionError):
 
 
 class WrongPeer(ConnectionError):
-    """The other side's certificate names another controller than the expected one."""
+    """The other side's certificate belongs to a different controller than expected."""
 
 
 class MembershipRequest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -79,11 +78,11 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """The caller's message. `target` is the raft name of the node to reach, "" if the caller does not know it yet.
 
     A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
-    entry that the Answer must describe, or 0. `token` names a client's connection, so that the proxy can interrupt its
-    query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`). `absence` announces that the caller
+    entry that the Answer must describe, or 0. `token` identifies a client's connection, so that the proxy can interrupt
+    its query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`). `absence` announces that the caller
     is about to stop (`dbaccessor.status.Absence`). `program` is set by a client that has a member on its machine.
-    `is_extra` says that the caller can do without this connection (`dbaccessor.client.write_window`).
-    The remaining fields are as in an Answer.
+    `is_extra` means that the caller can do without this connection (`dbaccessor.client.write_window`). The remaining
+    fields are as in an Answer.
     """
 
     purpose: str
@@ -105,7 +104,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
-    """What only the leader knows. `RoleManager` and `HealthWatch` in `dbaccessor.dqlite.roles` describe it."""
+    """State that only the leader knows. See `RoleManager` and `HealthWatch` in `dbaccessor.dqlite.roles`."""
 
     lagging: frozenset[int] = frozenset()
     pending: str = ""
@@ -115,7 +114,7 @@ class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Sighting(msgspec.Struct, frozen=True, rename="kebab"):
-    """The address at which a controller looks for another member, and the process that answers there, "" for none."""
+    """The address that a controller uses for another member, and the process that responds there ("" if none)."""
 
     controller_id: str
     address: str
@@ -123,12 +122,12 @@ class Sighting(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
-    """The reply to a Hello: the identity of the answering controller, and the state of its node.
+    """The response to a Hello: the identity of the responding controller, and the state of its node.
 
-    - `leader`: the raft name of the leader that the node is in touch with, "" for none. A voter learns this name from
-      raft. A stand-by or a spare learns it from the Answer of the leader itself.
+    - `leader`: the raft name of the leader that the node is in contact with, or "". A voter learns this name from raft.
+      A stand-by or a spare learns it from the leader's own Answer.
     - `members`: the members that the node's own log lists. A spare has no log, so its list is empty.
-    - `ailing`: what keeps a running node from its work, such as a full disk; "" for nothing.
+    - `ailing`: why a running node is unhealthy, such as a full disk, or "".
     - `retiring`: true if the node is about to stop or to leave. The leader then gives its vote to another member.
     - `roles`: None from an earlier version, which leaves the roles to libdqlite.
     - `last_term`, `last_index`: where the node's log ends. Both are 0 at first. They are set when the node has been
@@ -136,21 +135,21 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       read completely, they stay 0.
     - `empty`: true if, after the hold time, the node has no log entry and no vote, like a spare.
     - `copied`: true if the data directory is a copy. Its node does not start in this epoch, so it does not vote.
-    - `gave_up_data`: true if the controller has no identity, and its disk records that it had data of this cluster.
-    - `dropped`: the raft names that this epoch has left behind, and that may not know it yet.
-    - `log_end_without_leader`: where a running node's log ends, if it has lost touch with its leader; else None.
-    - `address`: the address by which the controller knows itself; "" from an earlier version.
-    - `process`, `sightings`, `barred`: the random token of this process, the members that it lists, and the
-      processes that it refuses (`dbaccessor.member.address_watch`).
+    - `gave_up_data`: true if the controller has no identity, and its disk records that it once had this cluster's data.
+    - `dropped`: the raft names of the members that this epoch has dropped, and that may not know it yet.
+    - `log_end_without_leader`: where a running node's log ends, if it has lost contact with its leader; otherwise None.
+    - `address`: the address that the controller considers its own; "" from an earlier version.
+    - `process`, `sightings`, `barred`: the random token of this process, the members that it lists, and the processes
+      that it refuses (`dbaccessor.member.address_watch`).
     - `changes`: the members that commands have added or removed; None if the controller does not follow commands.
     - `entry`: the entry that the Hello asks for (`dbaccessor.dqlite.raft.log_comparison`).
     - `tentative_epoch`: the epoch that the controller wants to announce (`dbaccessor.member.policy.tentative_epoch`).
-    - `backup`: the digest of the backup from which the controller has begun its epoch, or "".
+    - `backup`: the digest of the backup from which the controller started its epoch, or "".
     - `had_leader`: true if the node has had a leader within the last ten seconds.
     - `nearly_full`: the databases that are close to their limits (`dbaccessor.member.database_sizes`).
     - `free_pages`: the databases with the most free pages.
-    - `can_shrink`, `all_can_shrink`: true if this node is safe when a database shrinks, and if every member has said
-      so (`dbaccessor.client.aio.shrinking`).
+    - `can_shrink`, `all_can_shrink`: whether this node supports shrinking a database, and whether every member has
+      reported that it does (`dbaccessor.client.aio.shrinking`).
     """
 
     accepted: bool
@@ -237,5 +236,5 @@ def check_peer(peer: Peer, controller_id: str) -> None:
 
 
 def newer_epoch(own: Epoch | None, other: Epoch | None) -> bool:
-    """Return whether `other` has a higher number than `own`. Two epochs with the same number have no order."""
+    """Return whether `other` has a higher number than `own`. Epochs with the same number are unordered."""
     return own is not None and other is not None and other.number > own.number

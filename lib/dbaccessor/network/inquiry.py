@@ -1,7 +1,7 @@
-"""Asks other members whether they run, before their data is replaced.
+"""Asks the other members whether they are running, before their data is replaced.
 
-An ordinary question gives up after half a second, which proves nothing about a slow member. Here a member counts as
-absent only if its name does not exist, if its machine refuses the connection, or if it stays silent for ten seconds.
+An ordinary poll times out after half a second, which proves nothing about a slow member. Here a member counts as absent
+only if its host name does not exist, its machine refuses the connection, or it stays silent for ten seconds.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ _PAUSE_SECONDS = 0.2
 
 @dataclass(frozen=True)
 class Findings:
-    """What was found at the members' addresses, by the id that each was asked for. An absent member is left out.
+    """The results of polling the members' addresses, by the expected member id. Absent members are omitted.
 
-    A name with several IP addresses can give several `answers`. `unresolved` says why a lookup has not finished, and
-    `refusals` why a member that runs has not answered.
+    A host name with several IP addresses can produce several `answers`. `unresolved` holds the reasons for unfinished
+    lookups, and `refusals` the reasons why running members did not respond.
     """
 
     answers: list[tuple[str, Answer]] = field(default_factory=list)
@@ -35,9 +35,10 @@ class Findings:
     refusals: dict[str, str] = field(default_factory=dict)
 
     def doubt(self, listed: Collection[str]) -> str | None:
-        """Return which member may serve although it has not answered, None if none may.
+        """Describe a member that may be serving although it did not respond, or return None if there is none.
 
-        Only the refusal of a `listed` member counts, because a former member's address may belong to a stranger now.
+        Only a refusal by a `listed` member counts, because a former member's address may now belong to an unrelated
+        host.
         """
         for member, problem in self.unresolved.items():
             return f"member {member} cannot be asked whether it is serving ({problem})"
@@ -48,13 +49,13 @@ class Findings:
 
 
 class Inquiry:
-    """The questions of one command, or of one start. It waits for each silent address once, and later only briefly."""
+    """The polls for one command or one start. It waits in full for each silent address once, and then only briefly."""
 
     def __init__(self) -> None:
         self._silent: set[str] = set()
 
     async def ask(self, dialer: dial.Dialer, addresses: Mapping[str, str]) -> Findings:
-        """Ask these members at the same time. A lookup gets as much time as an answer."""
+        """Poll these members concurrently. A lookup gets the same timeout as a response."""
         silent_before = len(self._silent)
         findings = await self._ask_all(dialer, addresses)
         if len(self._silent) > silent_before:
@@ -63,13 +64,14 @@ class Inquiry:
         return findings
 
     async def ask_until_settled(self, dialer: dial.Dialer, addresses: Mapping[str, str]) -> Findings:
-        """Do what `ask` does, and also wait for the end of an election, for at most ten seconds."""
+        """Like `ask`, but also wait up to ten seconds for an election to finish."""
         return await self._ask_while(_may_be_electing, timing.ABSENT_SECONDS, dialer, addresses)
 
     async def ask_across_failover(self, dialer: dial.Dialer, addresses: Mapping[str, str]) -> Findings:
-        """Do what `ask` does, and also wait a few seconds for a quorum that has just lost its leader.
+        """Like `ask`, but also wait a few seconds for a quorum that has just lost its leader.
 
-        Nodes that have only just started get no time, because they may have been started with the restored member.
+        Nodes that have only just started are not waited for, because they may have been started along with the restored
+        member.
         """
         return await self._ask_while(_is_failing_over, 2 * dialer.timing.hold_seconds, dialer, addresses)
 
@@ -103,34 +105,34 @@ class Inquiry:
             return
         except lookup.Unresolved:
             return
-        places = [host_port.with_port(endpoint.ip, endpoint.port) for endpoint in endpoints]
-        for reply in await asyncio.gather(*(self._ask_at(dialer, place) for place in places)):
+        targets = [host_port.with_port(endpoint.ip, endpoint.port) for endpoint in endpoints]
+        for reply in await asyncio.gather(*(self._ask_at(dialer, target) for target in targets)):
             if isinstance(reply, Answer):
                 findings.answers.append((member, reply))
             elif reply is not None:
                 findings.refusals[member] = reply
 
-    async def _ask_at(self, dialer: dial.Dialer, place: str) -> Answer | str | None:
-        """Return the answer from this IP address and port, or why it is refused. Return None if no member is there."""
-        seconds = max(dialer.timing.ask_seconds, 0 if place in self._silent else timing.ABSENT_SECONDS)
-        patient = dataclasses.replace(dialer, timing=dataclasses.replace(dialer.timing, ask_seconds=seconds))
+    async def _ask_at(self, dialer: dial.Dialer, address: str) -> Answer | str | None:
+        """Return the response from this IP address and port, the reason for a refusal, or None if it is absent."""
+        seconds = max(dialer.timing.ask_seconds, 0 if address in self._silent else timing.ABSENT_SECONDS)
+        patient_dialer = dataclasses.replace(dialer, timing=dataclasses.replace(dialer.timing, ask_seconds=seconds))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                return await _keep_asking(patient, place)
-        self._silent.add(place)
+                return await _keep_asking(patient_dialer, address)
+        self._silent.add(address)
         return None
 
 
 async def ask_briefly(dialer: dial.Dialer, addresses: Mapping[str, str]) -> Findings:
-    """Return only the answers that come at once. This is for `--force`, which needs no member's consent."""
+    """Return only the responses that arrive promptly. This is for `--force`, which needs no member's consent."""
     replies = await asyncio.gather(*map(dialer.ask, addresses.values()), return_exceptions=True)
     return Findings([(i, reply) for i, reply in zip(addresses, replies, strict=True) if isinstance(reply, Answer)])
 
 
-async def _keep_asking(dialer: dial.Dialer, place: str) -> Answer | str | None:
+async def _keep_asking(dialer: dial.Dialer, address: str) -> Answer | str | None:
     while True:
         try:
-            return await dialer.ask(place)
+            return await dialer.ask(address)
         except (dial.RefusedByPeer, dial.Distrusted, dial.Barred) as error:
             return str(error)
         except dial.DialError as error:
@@ -138,18 +140,18 @@ async def _keep_asking(dialer: dial.Dialer, place: str) -> Answer | str | None:
                 return str(error)
             if isinstance(error.__cause__, ConnectionRefusedError):
                 return None
-        await asyncio.sleep(_PAUSE_SECONDS)  # A missing route or a broken connection may pass.
+        await asyncio.sleep(_PAUSE_SECONDS)  # A missing route or a broken connection may be temporary.
 
 
 def _may_be_electing(answers: Collection[Answer]) -> bool:
-    """Return whether the leader is missing only for a moment. A node tells its last index after a longer time."""
+    """Return whether the leader went missing only recently. A node reports its last index only after a longer wait."""
     if any(answer.leader for answer in answers):
         return False
     return any(answer.running and not (answer.last_index or answer.empty) for answer in answers)
 
 
 def _is_failing_over(answers: Collection[Answer]) -> bool:
-    """Return whether a node has just lost its leader, and enough voters run to elect another."""
+    """Return whether a node has just lost its leader, and enough voters are running to elect another."""
     if any(answer.leader for answer in answers):
         return False
     running = {answer.dqlite_id for answer in answers if answer.running}

@@ -1,8 +1,9 @@
-"""Lists the transactions of this process, so that the proxy's thread can end one that blocks other writers.
+"""Tracks this process's transactions, so that the proxy's thread can abort one that blocks other writers.
 
 Their connections go directly to the local node, not through the proxy. If the program blocks its event loop during a
-transaction, other controllers may wait for the write lock. Only another thread can then end the transaction.
-Before a planned transfer of leadership, that thread also waits for them (`dbaccessor.member.proxy.drain`).
+transaction, other controllers may be left waiting for the write lock, and only another thread can abort the
+transaction. That thread also waits for these transactions before a planned leadership transfer
+(`dbaccessor.member.proxy.drain`).
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from dataclasses import dataclass, field
 from dbaccessor.dqlite.protocol.unanswered import Activity
 from dbaccessor.dqlite.workarounds import draining
 
-# Any thread may copy this set without a lock, because Python copies a set in one step.
+# Any thread may copy this set without a lock, because Python copies a set atomically.
 writers: set[LocalWriter] = set()
 _other_work: set[LocalWriter] = set()
 # The raft names of this process's nodes on which new transactions must wait.
@@ -32,12 +33,12 @@ class LocalWriter:
 
     heard: float = field(default_factory=time.monotonic)
     descriptor: Callable[[], int] | None = None
-    member: str = ""  # The raft name of the member whose program has begun it.
+    member: str = ""  # The raft name of the member whose program began it.
     activity: Activity = Activity.IDLE
     is_held: bool = False
 
     async def open(self, member: str, deadline: float, *, read_only: bool) -> None:
-        """Record that BEGIN has succeeded. If the member drains, wait for `resume`, but not beyond the deadline."""
+        """Record that BEGIN succeeded. If the member is draining, wait for `resume`, but not beyond the deadline."""
         self.member = member
         # In this order, either the drain sees the transaction, or the transaction sees the drain.
         self.activity = Activity.READING if read_only else Activity.WRITING
@@ -60,7 +61,7 @@ class LocalWriter:
         return seconds
 
     def end(self) -> None:
-        """End the transaction's connection. Call this on the proxy's event loop, not on that of the transaction."""
+        """Close the transaction's connection. Call this on the proxy's event loop, not on the transaction's."""
         with contextlib.suppress(OSError):
             if self.descriptor is not None:
                 draining.leave_socket(socket.socket(fileno=os.dup(self.descriptor())))
@@ -68,7 +69,7 @@ class LocalWriter:
 
 @contextlib.contextmanager
 def writing() -> Iterator[LocalWriter]:
-    """List one transaction in `writers` while the block runs."""
+    """Register one transaction in `writers` while the block runs."""
     writer = LocalWriter()
     writers.add(writer)
     try:
@@ -89,5 +90,5 @@ def delaying_stop(member: str) -> Iterator[None]:
 
 
 def of_member(name: str) -> set[LocalWriter]:
-    """Return this member's open transactions, and the blocks of `delaying_stop`. Any thread may call this."""
-    return {each for each in writers.copy() | _other_work.copy() if name and each.member == name}
+    """Return this member's open transactions and `delaying_stop` blocks. Any thread may call this."""
+    return {writer for writer in writers.copy() | _other_work.copy() if name and writer.member == name}

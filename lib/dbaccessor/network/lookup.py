@@ -1,8 +1,8 @@
-"""Turns a member's address into the IP addresses to dial, without blocking an event loop or waiting long for DNS.
+"""Resolves a member's address to the IP addresses to dial, without blocking an event loop or waiting long for DNS.
 
-The resolver cannot be cancelled, and may take half a minute. So each name has at most one lookup at a time, on a thread
-of its own. While DNS is slow or down, the name's last IP addresses are used: the handshake shows who answers there.
-A program that has just started has none, and gets them from its member.
+The resolver cannot be cancelled, and may take half a minute, so each name has at most one lookup at a time, on its own
+thread. While DNS is slow or down, the name's last IP addresses are used; the handshake verifies who responds there. A
+program that has just started has no cached addresses, and gets them from its member.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _UNKNOWN_NAME: Final = (socket.EAI_NONAME, socket.EAI_NODATA)
 
 
 class Unresolved(ConnectionError):
-    """The address leads to no IP address that may be used. The message names the host."""
+    """The address does not resolve to a usable IP address. The message includes the host."""
 
 
 class NeedsTls(Unresolved):
@@ -39,16 +39,18 @@ class NeedsTls(Unresolved):
 
 
 class Unfinished(Unresolved):
-    """DNS has not answered, or has failed. So the name may well exist."""
+    """DNS has failed or not responded, so the name may well exist."""
 
 
 @dataclass
 class _Name:
+    """The cached lookup state of one host name."""
+
     done: futures.Future[None] = field(default_factory=futures.Future)
     began_at: float = -math.inf
     ips: tuple[str, ...] = ()
     problem: str = "DNS has not responded"
-    is_certain: bool = False  # Whether the last finished lookup has found the name, or that it does not exist.
+    is_certain: bool = False  # Whether the last lookup was conclusive: the name was found, or does not exist.
     # When each IP address and port last led to no member, or to the wrong one.
     failed_at: dict[tuple[str, int], float] = field(default_factory=dict)
 
@@ -70,10 +72,10 @@ class Endpoint:
         return (name := _names.get(self.host)) is not None and len(name.ips) > 1
 
     def avoid(self) -> None:
-        """Let later dials try the other IP addresses of the host first."""
+        """Make later dials try the host's other IP addresses first."""
         if (name := _names.get(self.host)) is not None:
-            kept = {pair: at for pair, at in name.failed_at.items() if pair[0] in name.ips}
-            name.failed_at = {**kept, self.pair: time.monotonic()}
+            failures = {pair: at for pair, at in name.failed_at.items() if pair[0] in name.ips}
+            name.failed_at = {**failures, self.pair: time.monotonic()}
 
 
 _names: dict[str, _Name] = {}
@@ -88,50 +90,50 @@ def known_ips() -> dict[str, tuple[str, ...]]:
 
 
 def add_fallback(key: Hashable, ask: Callable[[], Mapping[str, tuple[str, ...]]]) -> None:
-    """Use another process's `known_ips` while DNS fails. `ask` may block, and replaces an earlier one of this key."""
+    """Use another process's `known_ips` while DNS is failing. `ask` may block, and replaces any under the same key."""
     _fallbacks[key] = ask
 
 
 async def resolve(address: str, common_port: int, seconds: float, *, local_only: bool) -> list[Endpoint]:
-    """Look the address up, and return its endpoints, the most promising first. Raises Unresolved within `seconds`."""
-    place = _parse(address, common_port)
-    if place.is_name and (wait_seconds := _patience(name := _look_up(place.host, _SHARED_SECONDS), seconds)):
+    """Resolve the address, and return its endpoints, most promising first. Raises Unresolved within `seconds`."""
+    target = _parse(address, common_port)
+    if target.is_name and (wait_seconds := _wait_seconds(name := _look_up(target.host, _SHARED_SECONDS), seconds)):
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_seconds):
                 await asyncio.wrap_future(name.done)
-    return _endpoints(place, local_only)
+    return _endpoints(target, local_only)
 
 
 async def resolve_anew(address: str, common_port: int, seconds: float, *, local_only: bool) -> list[Endpoint]:
-    """Do what `resolve` does, but use no earlier lookup. Raises Unfinished if DNS does not decide within `seconds`."""
-    place = _parse(address, common_port)
-    if place.is_name:
-        name = _look_up(place.host, 0)
+    """Like `resolve`, but ignore earlier lookups. Raises Unfinished if DNS is not conclusive within `seconds`."""
+    target = _parse(address, common_port)
+    if target.is_name:
+        name = _look_up(target.host, 0)
         try:
             async with asyncio.timeout(seconds):
                 await asyncio.wrap_future(name.done)
         except TimeoutError:
-            raise Unfinished(f"DNS did not respond for {place.host} within {seconds:g} s") from None
+            raise Unfinished(f"DNS did not respond for {target.host} within {seconds:g} s") from None
         if not name.is_certain:
-            raise Unfinished(f"the lookup of {place.host} failed: {name.problem}")
-    return _endpoints(place, local_only)
+            raise Unfinished(f"the lookup of {target.host} failed: {name.problem}")
+    return _endpoints(target, local_only)
 
 
 def resolve_blocking(address: str, common_port: int, seconds: float, *, local_only: bool) -> list[Endpoint]:
-    """Do what `resolve` does, on a thread without an event loop."""
-    place = _parse(address, common_port)
-    if place.is_name and (wait_seconds := _patience(name := _look_up(place.host, _SHARED_SECONDS), seconds)):
+    """Like `resolve`, for a thread without an event loop."""
+    target = _parse(address, common_port)
+    if target.is_name and (wait_seconds := _wait_seconds(name := _look_up(target.host, _SHARED_SECONDS), seconds)):
         with contextlib.suppress(TimeoutError):
             name.done.result(wait_seconds)
-    return _endpoints(place, local_only)
+    return _endpoints(target, local_only)
 
 
 def recent(address: str, common_port: int, max_age_seconds: float, *, local_only: bool) -> list[Endpoint]:
-    """Return the result of the last lookup at once. If that is too old, also begin a new one. Raises Unresolved."""
-    place = _parse(address, common_port)
-    if place.is_name:
-        _look_up(place.host, max_age_seconds)
-    return _endpoints(place, local_only)
+    """Return the last lookup's result immediately, and start a new lookup if it is too old. Raises Unresolved."""
+    target = _parse(address, common_port)
+    if target.is_name:
+        _look_up(target.host, max_age_seconds)
+    return _endpoints(target, local_only)
 
 
 def _parse(address: str, common_port: int) -> HostPort:
@@ -141,52 +143,52 @@ def _parse(address: str, common_port: int) -> HostPort:
         raise Unresolved(str(error)) from None
 
 
-def _patience(name: _Name, seconds: float) -> float:
+def _wait_seconds(name: _Name, seconds: float) -> float:
     if name.done.done():
         return 0.0
     return max(0.0, name.began_at + _FRESH_SECONDS - time.monotonic()) if name.ips else seconds
 
 
-def _endpoints(place: HostPort, local_only: bool) -> list[Endpoint]:
-    host = place.host
-    port = place.port or 0
-    name = _names.get(host, _Name()) if place.is_name else _Name(ips=(host,))
+def _endpoints(target: HostPort, local_only: bool) -> list[Endpoint]:
+    host = target.host
+    port = target.port or 0
+    name = _names.get(host, _Name()) if target.is_name else _Name(ips=(host,))
     ips = name.ips
     failed_at = name.failed_at
     if not ips:
         if not name.is_certain:
-            _begin_fallback()
+            _start_fallback()
         raise Unresolved(f"the name {host} does not resolve: {name.problem}")
     usable = [Endpoint(host, ip, port) for ip in ips if not local_only or HostPort(ip).is_loopback]
     if not usable:
-        which = f"{host} resolves to {ips[0]}, which" if place.is_name else host
-        raise NeedsTls(f"{which} is not a loopback address, and data may not leave this machine without TLS")
+        subject = f"{host} resolves to {ips[0]}, which" if target.is_name else host
+        raise NeedsTls(f"{subject} is not a loopback address, and data may not leave this machine without TLS")
     return sorted(usable, key=lambda endpoint: failed_at.get(endpoint.pair, -math.inf))
 
 
 def _look_up(host: str, max_age_seconds: float) -> _Name:
-    """Begin a lookup, unless one runs or is recent."""
+    """Start a lookup, unless one is running or was started recently."""
     with _lock:
         name, now = _names.setdefault(host, _Name()), time.monotonic()
         if name.done.running() or now - name.began_at < max_age_seconds:
             return name
         name.done, name.began_at = futures.Future(), now
-        done = name.done
-        done.set_running_or_notify_cancel()
+        future = name.done
+        future.set_running_or_notify_cancel()
     try:
-        threading.Thread(target=_ask_resolver, args=(host, name, done), name="dbaccessor-lookup", daemon=True).start()
-    except RuntimeError as error:  # The interpreter is exiting, or has no room for a thread.
+        threading.Thread(target=_ask_resolver, args=(host, name, future), name="dbaccessor-lookup", daemon=True).start()
+    except RuntimeError as error:  # The interpreter is exiting, or cannot start another thread.
         name.problem = str(error)
         name.is_certain = False
-        done.set_result(None)
+        future.set_result(None)
     return name
 
 
-def _ask_resolver(host: str, name: _Name, done: futures.Future[None]) -> None:
+def _ask_resolver(host: str, name: _Name, future: futures.Future[None]) -> None:
     try:
-        found = dict.fromkeys(str(entry[4][0]) for entry in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
+        ips = dict.fromkeys(str(entry[4][0]) for entry in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
         name.problem = "its address does not identify a machine"
-        name.ips = tuple(ip for ip in found if not HostPort(ip).is_wildcard)
+        name.ips = tuple(ip for ip in ips if not HostPort(ip).is_wildcard)
         name.is_certain = True
     except OSError as error:
         name.problem = error.strerror or str(error)
@@ -194,11 +196,11 @@ def _ask_resolver(host: str, name: _Name, done: futures.Future[None]) -> None:
         if name.is_certain:
             name.ips = ()
     finally:
-        done.set_result(None)
+        future.set_result(None)
 
 
-def _begin_fallback() -> None:
-    """Ask the fallbacks in the background. The present dial fails, and its retry finds their addresses."""
+def _start_fallback() -> None:
+    """Ask the fallbacks in the background. The current dial fails, and its retry finds their addresses."""
     global _fallbacks_asked_at
     if _fallbacks and time.monotonic() - _fallbacks_asked_at >= _FALLBACK_SECONDS:
         _fallbacks_asked_at = time.monotonic()
@@ -215,7 +217,7 @@ def _ask_fallbacks() -> None:
 
 
 def _forget() -> None:
-    """A forked child has none of the threads, so their lookups would never end."""
+    """Reset the cache in a forked child. It has none of the threads, so their lookups would never finish."""
     global _lock
     _lock = threading.Lock()
     _names.clear()

@@ -1,4 +1,4 @@
-"""Names a process of this machine, and finds out from /proc whether it runs, or is stopped, frozen or dead."""
+"""Identifies a local process, and uses /proc to determine whether it is running, stopped, frozen or dead."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _LIVE_STATES: Final = (b"R", b"S", b"D")
 
 
 class Process(msgspec.Struct, frozen=True, rename="kebab"):
-    """A pid, with its pid namespace and its start time, because pids are used again."""
+    """A pid, qualified by its pid namespace and its start time, because pids are reused."""
 
     pid: int
     namespace: int
@@ -30,10 +30,10 @@ def current() -> Process | None:
 
 
 def is_running(process: Process) -> bool:
-    """Return whether the kernel lets the process run. False also if it cannot be seen, as in another container."""
+    """Return whether the process is able to run. Returns False if it is not visible, as in another container."""
     try:
-        found, state = _read(str(process.pid))
-        return found == process and state in _LIVE_STATES and not _is_frozen(process.pid)
+        actual, state = _read(str(process.pid))
+        return actual == process and state in _LIVE_STATES and not _is_frozen(process.pid)
     except (OSError, ValueError, IndexError):
         return False
 
@@ -46,12 +46,12 @@ def _read(name: str) -> tuple[Process, bytes]:
 
 
 def _is_frozen(pid: int) -> bool:
-    # The caller runs, so the cgroups that the two share are not frozen.
+    # The caller is running, so any cgroup that it shares with the process is not frozen.
     return any(map(_is_frozen_cgroup, _cgroups_of(str(pid)) - _cgroups_of("self")))
 
 
 def _is_frozen_cgroup(line: str) -> bool:
-    """Return whether the cgroup in this line of /proc/PID/cgroup is frozen. A root cannot be."""
+    """Return whether the cgroup in this line of /proc/PID/cgroup is frozen. A root cgroup cannot be."""
     _, controllers, path = line.split(":", 2)
     group = path.lstrip("/")
     if group and controllers == "freezer":

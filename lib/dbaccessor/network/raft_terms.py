@@ -1,13 +1,13 @@
-"""An upper limit for the raft term of the local node, found without asking the node.
+"""Tracks an upper bound on the local node's raft term, without asking the node.
 
-All raft messages from other nodes pass the proxy, which reads them. The limit is the newest term in these messages and
-in the files that the node had when it started. In a later term, the node has acknowledged nothing, and has committed
-nothing that needs another node's acknowledgement. libdqlite itself does not report its term. To confirm a read,
-`dbaccessor.client.aio.leader_check` uses this limit instead of asking the voter's node, which saves two of three thread
-wake-ups.
+All raft messages from other nodes pass through the proxy, which parses them. The bound is the newest term in these
+messages and in the files that the node had when it started. In any later term, the node has acknowledged nothing, and
+has committed nothing that needs another node's acknowledgement. libdqlite itself does not report its term. To confirm a
+read, `dbaccessor.client.aio.leader_check` uses this bound instead of asking the voter's node, which saves two of three
+thread wake-ups.
 
-Another process asks for the limit over a connection with the purpose "terms". Each byte from the client is a question.
-Each answer is the three numbers of a TermReport, as little-endian 64-bit integers.
+Another process requests the bound over a "terms" connection. Each byte from the client is a request. Each response is
+the three numbers of a TermReport, as little-endian 64-bit integers.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ log = logging.getLogger(__name__)
 
 ANSWER: Final = struct.Struct("<3Q")
 QUESTION = b"?"
-# Read at most this many questions at once. There are never more, because a client waits for each answer.
+# Read at most this many requests at a time. There are never more, because a client waits for each response.
 _MAX_QUESTIONS = 64
-# The status shows a message that could not be parsed for this long.
+# How long the status reports a message that could not be parsed.
 _UNPARSED_SECONDS = 60.0
 
 
@@ -52,17 +52,17 @@ class TermReport(NamedTuple):
 
 
 class Terms:
-    """What raft's messages to one node say about terms. Create a new object before each start of the node.
+    """The term information in the raft messages to one node. Create a new object before each start of the node.
 
     The proxy's thread updates this object, and any thread may read `report`. `report` is None until `begin` is called.
-    If the node's files or its incoming messages cannot be parsed, it is None for good.
+    If the node's files or its incoming messages cannot be parsed, it stays None permanently.
     """
 
     def __init__(self, dqlite_id: int, indexes: Indexes | None = None) -> None:
         self.dqlite_id = dqlite_id
         self.report: TermReport | None = None
-        self._heard: TermReport | None = TermReport(0)
-        self._begun = False
+        self._latest: TermReport | None = TermReport(0)
+        self._has_begun = False
         self._followed_in = 0  # The newest term in which another node has followed this one.
         # Whether the node lacks so much of a leader's log that libdqlite cannot send the missing part.
         self.out_of_reach = False
@@ -84,11 +84,11 @@ class Terms:
     def begin(self, stored: int | None) -> None:
         """Make `report` available. `stored` is the newest term in the node's files at its start, None if unknown."""
         with self._lock:
-            self._begun = True
-            if stored is None or self._heard is None:
-                self._heard = None
+            self._has_begun = True
+            if stored is None or self._latest is None:
+                self._latest = None
             else:
-                self._heard = self._heard._replace(newest=max(stored, self._heard.newest))
+                self._latest = self._latest._replace(newest=max(stored, self._latest.newest))
             self._publish()
         if stored is None:
             log.warning(
@@ -97,42 +97,42 @@ class Terms:
             )
 
     def end(self) -> None:
-        """Make `report` None for good."""
+        """Set `report` to None permanently."""
         with self._lock:
-            self._heard = None
+            self._latest = None
             self._publish()
 
     @property
     def unparsed(self) -> str | None:
-        """Return why a raft connection from or to the node was ended lately, None if every message was parsed."""
+        """Return why a raft connection to or from the node was recently closed, or None if every message was parsed."""
         return self._unparsed if time.monotonic() - self._unparsed_at < _UNPARSED_SECONDS else None
 
     def record_unparsed(self, error: UnknownMessage) -> None:
         problem = f"this member is closing raft connections because it cannot parse their messages: {error}"
-        if self.unparsed is None:  # The sender connects again at once, so most of these errors are repeats.
+        if self.unparsed is None:  # The sender reconnects immediately, so most of these errors are repeats.
             log.error("%s", problem)
         self._unparsed = problem
         self._unparsed_at = time.monotonic()
 
     def watch(self, on_report: Callable[[TermReport | None], None]) -> None:
-        """Pass `report` to this function instead of the last one: now, and before the node learns of each change."""
+        """Replace the callback that receives `report`. It is called now, and before the node learns of each change."""
         with self._lock:
             self._on_report = on_report
             on_report(self.report)
 
     def _publish(self) -> None:
-        self.report = self._heard
+        self.report = self._latest
         self._on_report(self.report)
 
     def _record_term(self, sender: int, term: int, leads: bool) -> None:
-        report = self._heard
+        report = self._latest
         if report is None or (term <= report.newest and not (leads and term > report.led)):
             return
         with self._lock:
-            if (report := self._heard) is not None:
-                led = (sender, term) if leads and term > report.led else (report.leader, report.led)
-                self._heard = TermReport(max(term, report.newest), *led)
-                if self._begun:
+            if (report := self._latest) is not None:
+                leadership = (sender, term) if leads and term > report.led else (report.leader, report.led)
+                self._latest = TermReport(max(term, report.newest), *leadership)
+                if self._has_begun:
                     self._publish()
 
     def _record_follower(self, term: int) -> None:
@@ -149,11 +149,11 @@ class Listener:
 
     def __init__(self, terms: Terms, sender: int) -> None:
         self.ended = False
-        # The monotonic time at which data last arrived. If that is too long ago, `member.proxy.fast_election` sets
+        # The monotonic time at which data last arrived. If that was too long ago, `member.proxy.fast_election` sets
         # `silent`.
         self.heard_at = 0.0
         self.silent = False
-        # Returns whether the node has read all that this object was given.
+        # Returns whether the node has read everything that this object was given.
         self.is_taken: Callable[[], bool] = lambda: False
         # Returns whether the proxy has stopped reading this connection, because the node is not accepting data.
         self.is_backed_up: Callable[[], bool] = lambda: False
@@ -172,7 +172,7 @@ class Listener:
         try:
             pieces = self._traffic.feed(data)
         except UnknownMessage as error:
-            # The sender may be a later version, whose earlier messages were misread. So the records are void.
+            # The sender may be a later version whose earlier messages were misread, so the records are invalid.
             self._terms.end()
             self._terms.record_unparsed(error)
             raise
@@ -199,15 +199,15 @@ class Listener:
         terms.spoken += leads
         terms.out_of_reach = terms.out_of_reach or self._traffic.too_large
         # Ignore a deposed leader, which may still send messages.
-        if leads and terms._heard is not None and term == terms._heard.led:
+        if leads and terms._latest is not None and term == terms._latest.led:
             terms.leading = self
 
 
 @dataclass(eq=False)
 class TermServer:
-    """Answers one client's questions about `terms`, on the proxy's loop. Ends when the node stops or restarts.
+    """Serves one client's requests for `terms`, on the proxy's loop. Ends when the node stops or restarts.
 
-    `encode` makes another answer than the TermReport.
+    `encode` produces a custom response in place of the TermReport.
     """
 
     stream: Stream
@@ -216,76 +216,76 @@ class TermServer:
     encode: Callable[[TermReport], bytes] | None = None
 
     def __post_init__(self) -> None:
-        self._over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._finished: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def run(self) -> None:
-        """Answer until the connection ends or the terms are no longer known. Then close the connection."""
+        """Serve requests until the connection ends or the terms are no longer known. Then close the connection."""
         loop = asyncio.get_running_loop()
         fd = self.stream.socket.fileno()
-        loop.add_reader(fd, self._answer)
+        loop.add_reader(fd, self._respond)
         try:
-            self._answer()  # `add_reader` does not fire for a question that the TLS layer has already buffered.
-            await self._over
+            self._respond()  # `add_reader` does not fire for a request that the TLS layer has already buffered.
+            await self._finished
         finally:
             loop.remove_reader(fd)
             self.stream.close()
 
-    def _answer(self) -> None:
-        if self._over.done():
+    def _respond(self) -> None:
+        if self._finished.done():
             return
         stream = self.stream.socket
         try:
-            questions = stream.recv(_MAX_QUESTIONS)
+            requests = stream.recv(_MAX_QUESTIONS)
         except NOT_NOW:
             return
         except OSError:
             forget_failure()
-            questions = b""
-        if not self._send_answers(len(questions)):
-            self._over.set_result(None)
+            requests = b""
+        if not self._send_responses(len(requests)):
+            self._finished.set_result(None)
         elif isinstance(stream, ssl.SSLSocket) and stream.pending():
-            # `add_reader` does not fire for questions buffered by TLS. Schedule them, so that raft's messages go first.
-            asyncio.get_running_loop().call_soon(self._answer)
+            # `add_reader` does not fire for requests buffered by TLS. Schedule them, so that raft's messages go first.
+            asyncio.get_running_loop().call_soon(self._respond)
 
-    def _send_answers(self, times: int) -> bool:
-        """Answer this many questions. Return whether the connection may stay open."""
+    def _send_responses(self, count: int) -> bool:
+        """Respond to this many requests. Return whether the connection may stay open."""
         report = self.terms.report
-        if not times or report is None or self.current() is not self.terms:
+        if not count or report is None or self.current() is not self.terms:
             return False
-        answers = (ANSWER.pack(*report) if self.encode is None else self.encode(report)) * times
+        responses = (ANSWER.pack(*report) if self.encode is None else self.encode(report)) * count
         try:
-            # If the answers do not fit into the socket's buffer, the client has stopped reading: disconnect it.
-            return self.stream.socket.send(answers) == len(answers)
+            # If the responses do not fit into the socket's buffer, the client has stopped reading: disconnect it.
+            return self.stream.socket.send(responses) == len(responses)
         except OSError:
             forget_failure()
             return False
 
 
 class RemoteTerms(asyncio.BufferedProtocol):
-    """Asks another controller's TermServer, one question at a time, over a connection that has passed the handshake."""
+    """Queries another controller's TermServer, one request at a time, over an established connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._writer = writer  # Keep it, because a deleted StreamWriter closes its transport.
+        self._writer = writer  # Keep a reference, because a finalized StreamWriter closes its transport.
         self._transport = cast(asyncio.Transport, writer.transport)
-        # One byte more than an answer has, so that a surplus byte is noticed.
+        # One byte longer than a response, so that a surplus byte is detected.
         self._buffer = memoryview(bytearray(ANSWER.size + 1))
-        self._filled = 0
+        self._received_bytes = 0
         self._on_answer: Callable[[TermReport | None], None] | None = None
-        self._late: asyncio.TimerHandle | None = None
+        self._timeout: asyncio.TimerHandle | None = None
         self._transport.set_protocol(self)
         if reader.at_eof():
             self.close()
 
     def ask(self, on_answer: Callable[[TermReport | None], None], *, deadline_seconds: float) -> bool:
-        """Send a question, and return whether it was sent. The event loop then calls `on_answer` once with the answer.
+        """Send a request, and return whether it was sent. The event loop then calls `on_answer` once with the result.
 
-        If no answer comes in time, `on_answer` gets None, and the connection is closed. No question is sent if the
-        connection is closed or another question is pending.
+        On timeout, `on_answer` is called with None, and the connection is closed. No request is sent if the connection
+        is closed or another request is pending.
         """
         if self._on_answer is not None or self._transport.is_closing():
             return False
         self._on_answer = on_answer
-        self._late = asyncio.get_running_loop().call_later(deadline_seconds, self.close)
+        self._timeout = asyncio.get_running_loop().call_later(deadline_seconds, self.close)
         self._transport.write(QUESTION)
         return True
 
@@ -296,24 +296,24 @@ class RemoteTerms(asyncio.BufferedProtocol):
     # The methods that asyncio calls.
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._buffer[self._filled :]
+        return self._buffer[self._received_bytes :]
 
     def buffer_updated(self, nbytes: int) -> None:
-        self._filled += nbytes
-        if self._filled < ANSWER.size:
+        self._received_bytes += nbytes
+        if self._received_bytes < ANSWER.size:
             return
-        if self._on_answer is None or self._filled > ANSWER.size:
+        if self._on_answer is None or self._received_bytes > ANSWER.size:
             self.close()
             return
-        self._filled = 0
+        self._received_bytes = 0
         self._deliver(TermReport(*ANSWER.unpack_from(self._buffer)))
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.close()
 
     def _deliver(self, report: TermReport | None) -> None:
-        if self._late is not None:
-            self._late.cancel()
+        if self._timeout is not None:
+            self._timeout.cancel()
         on_answer, self._on_answer = self._on_answer, None
         if on_answer is not None:
             on_answer(report)

@@ -1,4 +1,4 @@
-"""Non-blocking connections of the proxy, with or without TLS. `member.proxy.pump` copies between two of them."""
+"""The proxy's non-blocking connections, with or without TLS. `member.proxy.pump` relays between two of them."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import ssl
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-_CHUNK = 64 * 1024
-# Before a close, read and discard waiting data, up to these limits. If data is left, the kernel sends a reset, which
+_CHUNK_BYTES = 64 * 1024
+# Before closing, read and discard pending data, up to these limits. If any is left, the kernel sends a reset, which
 # could destroy the last message that we sent.
 _LINGER_SECONDS = 1.0
 _LINGER_BYTES = 1 << 20
@@ -20,25 +20,25 @@ Socket = socket.socket | ssl.SSLSocket
 NOT_NOW = (BlockingIOError, InterruptedError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 _T = TypeVar("_T")
 
-_UNTOUCHED = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+_DUMMY_CONTEXT = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 
 
 def forget_failure() -> None:
-    """Empty this thread's queue of OpenSSL errors. Call it after every operation on a TLS socket that raised OSError.
+    """Clear this thread's OpenSSL error queue. Call this after every TLS socket operation that raised OSError.
 
-    With Python 3.13.5 and OpenSSL 3.5, an error of one connection stays in this queue. Later, when another connection
-    of the thread has nothing to read, Python raises the old error there. So a reset by one peer would end all
-    connections. OpenSSL empties the queue at the start of every handshake, so this function starts a dummy one.
+    With Python 3.13.5 and OpenSSL 3.5, an error on one connection stays in this queue. Later, when another connection
+    on the same thread has nothing to read, Python raises the old error there, so a reset by one peer would close all
+    connections. OpenSSL clears the queue at the start of every handshake, so this function starts a dummy one.
     """
     with contextlib.suppress(ssl.SSLWantReadError):
-        _UNTOUCHED.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_side=True).do_handshake()
+        _DUMMY_CONTEXT.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_side=True).do_handshake()
 
 
 async def accept(listener: socket.socket) -> tuple[socket.socket, tuple[Any, ...]]:
     """Return the next connection of a non-blocking listener, and the caller's address. Raises OSError.
 
-    No connection is lost if this call is cancelled. The loop's own `sock_accept` accepts a connection one turn before
-    it returns. If it is cancelled in between, the connection stays open, and no code can close it.
+    No connection is lost if this call is cancelled. The loop's own `sock_accept` accepts a connection one iteration
+    before it returns. If it is cancelled in between, the connection stays open, and no code can close it.
     """
     while True:
         try:
@@ -51,23 +51,23 @@ async def accept(listener: socket.socket) -> tuple[socket.socket, tuple[Any, ...
 
 
 class Stream:
-    """One non-blocking socket on the running event loop. Its creator has to close it, or to pass it to a Pump."""
+    """A non-blocking socket on the running event loop. Its creator must close it, or pass it to a Pump."""
 
     def __init__(self, stream: socket.socket) -> None:
         stream.setblocking(False)
         self.socket: Socket = stream
 
     async def secure(self, context: ssl.SSLContext, *, server_side: bool) -> None:
-        """Begin TLS on this connection. Raises OSError (ssl.SSLError is one) if the handshake fails."""
+        """Start TLS on this connection. Raises OSError (including ssl.SSLError) if the handshake fails."""
         wrapped = context.wrap_socket(self.socket, server_side=server_side, do_handshake_on_connect=False)
         self.socket = wrapped
-        await self._do(wrapped.do_handshake)
+        await self._call_when_ready(wrapped.do_handshake)
 
     async def read_exactly(self, count: int) -> bytes:
         """Return exactly `count` bytes. Raises OSError, or EOFError if the connection ends early."""
         parts = bytearray()
         while len(parts) < count:
-            part = await self._do(self.socket.recv, count - len(parts))
+            part = await self._call_when_ready(self.socket.recv, count - len(parts))
             if not part:
                 raise asyncio.IncompleteReadError(bytes(parts), count)
             parts += part
@@ -75,17 +75,17 @@ class Stream:
 
     async def first_byte(self) -> bytes:
         """Return the first byte without consuming it, or b"" if the other side closes instead."""
-        return await self._do(self.socket.recv, 1, socket.MSG_PEEK)
+        return await self._call_when_ready(self.socket.recv, 1, socket.MSG_PEEK)
 
     async def write(self, data: bytes) -> None:
         view = memoryview(data)
         while view:
-            # If a write could not finish, OpenSSL requires that the next write has the same bytes.
-            sent = await self._do(self.socket.send, view, writes=True)
+            # If a write could not finish, OpenSSL requires the retry to pass the same bytes.
+            sent = await self._call_when_ready(self.socket.send, view, writes=True)
             view = view[sent:]
 
     async def close_gracefully(self) -> None:
-        """Discard unread data, and then close the connection. The comment at `_LINGER_SECONDS` says why."""
+        """Discard unread data, then close the connection. See `_LINGER_SECONDS` for the reason."""
         if self.socket.fileno() < 0:
             return  # wrap_socket has closed the socket, because the other side was gone.
         try:
@@ -99,9 +99,9 @@ class Stream:
                 self.socket = raw
                 raw.setblocking(False)
                 raw.shutdown(socket.SHUT_WR)
-                left = _LINGER_BYTES
-                while left > 0 and (part := await self._do(raw.recv, _CHUNK)):
-                    left -= len(part)
+                remaining_bytes = _LINGER_BYTES
+                while remaining_bytes > 0 and (part := await self._call_when_ready(raw.recv, _CHUNK_BYTES)):
+                    remaining_bytes -= len(part)
         except (OSError, TimeoutError):
             pass
         finally:
@@ -110,7 +110,7 @@ class Stream:
     def close(self) -> None:
         self.socket.close()
 
-    async def _do(self, operation: Callable[..., _T], *arguments: object, writes: bool = False) -> _T:
+    async def _call_when_ready(self, operation: Callable[..., _T], *arguments: object, writes: bool = False) -> _T:
         while True:
             try:
                 return operation(*arguments)

@@ -1,1 +1,1 @@
-"""Certificates between controllers: their files, their checks, and the authority that signs them."""
+"""Certificates for connections between controllers: their files, their validation, and the signing authority."""

@@ -1,4 +1,4 @@
-"""Defines the files in `<state dir>/tls/`, and checks whether they fit together.
+"""Defines the files in `<state dir>/tls/`, and checks that they are consistent.
 
 | file | what it holds |
 |---|---|
@@ -15,8 +15,8 @@ chain. With it, a controller that trusts only the old authority can verify certi
 If an authority in retired.pem has signed a controller's certificate, this controller can still connect, but only to ask
 for the cluster's epoch.
 
-A URI in each certificate names the controller that owns it. The authority sets this URI itself. A URI in
-the request does not count. The code that signs and the code that checks both take the URI's form from this module.
+A URI in each certificate identifies the controller that owns it. The authority sets this URI itself, and ignores any
+URI in the request. Both signing and verification take the URI format from this module.
 """
 
 from __future__ import annotations
@@ -43,18 +43,18 @@ API = "api.pem"
 # The host name in every controller's certificate. Juju's clients expect this name at every address.
 API_SERVER = "juju-apiserver"
 
-# This URI tells a client that its certificate opens only one database. Members go by the authority instead.
+# This URI tells a client that its certificate opens only one database. Members check the authority instead.
 APPLICATION_URI = "urn:ha-controller:application"
 
-_CONTROLLER = "urn:ha-controller:controller:"
+_CONTROLLER_URI_PREFIX = "urn:ha-controller:controller:"
 _BLOCK = re.compile(r"-----BEGIN CERTIFICATE-----[^-]*(?:-----END CERTIFICATE-----)?")
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
-# OpenSSL's numbers for a wrong signature, a self-signed certificate and an unknown issuer.
+# OpenSSL's error codes for a bad signature, a self-signed certificate and an unknown issuer.
 _NOT_SIGNED = (2, 7, 18, 20, 21)
 
 
 class BadCredentials(Exception):
-    """The files cannot be used. The message names the file and the problem, and `remedy` says what helps."""
+    """The files cannot be used. The message names the file and the problem, and `remedy` explains how to fix it."""
 
     def __init__(self, message: str, remedy: str) -> None:
         super().__init__(message)
@@ -79,18 +79,19 @@ class Credentials:
             problem = f"{CERTIFICATE} is not valid before {self.begins:%Y-%m-%d %H:%M} UTC"
             raise BadCredentials(problem, "correct this machine's clock")
         if moment > self.ends:
-            # Only the clock's date: each change of this text is logged, and restarts the wait in the status.
+            # Show only the date, because each change to this text is logged and restarts the wait in the status.
             clock = f"the local clock shows {moment:%Y-%m-%d}"
             problem = f"{CERTIFICATE} expired at {self.ends:%Y-%m-%d %H:%M} UTC, and {clock}"
             raise BadCredentials(
-                problem, f"if that date is wrong, correct this machine's clock; otherwise {_ASK_AGAIN}"
+                problem, f"if that date is wrong, correct this machine's clock; otherwise {_REISSUE_REMEDY}"
             )
 
     def holds(self, moment: datetime.datetime) -> bool:
+        """Return whether the certificate is valid at `moment`."""
         return self.begins <= moment <= self.ends
 
 
-_ASK_AGAIN = (
+_REISSUE_REMEDY = (
     "a new certificate is needed: the leader unit signs one in its next hook; without a charm, run python -m"
     " dbaccessor.authority"
 )
@@ -98,18 +99,18 @@ _ASK_AGAIN = (
 
 def uri(controller_id: str) -> str:
     """Return the URI that names this controller in its certificate."""
-    return _CONTROLLER + quote(controller_id, safe="")
+    return _CONTROLLER_URI_PREFIX + quote(controller_id, safe="")
 
 
 def controller_of(fields: Mapping[str, Any]) -> str:
-    """Return the controller id in a result of `getpeercert`, "" for a program that is no controller."""
+    """Return the controller id in a `getpeercert` result, or "" for a program that is not a controller."""
     return controller_named(name for kind, name in fields.get("subjectAltName", ()) if kind == "URI")
 
 
 def controller_named(uris: Iterable[str]) -> str:
-    """Return the controller id in the URIs of a certificate, "" unless there is exactly one."""
-    found = [n for n in uris if n.startswith(_CONTROLLER)]
-    return unquote(found[0].removeprefix(_CONTROLLER)) if len(found) == 1 else ""
+    """Return the controller id in a certificate's URIs, or "" unless there is exactly one."""
+    matches = [n for n in uris if n.startswith(_CONTROLLER_URI_PREFIX)]
+    return unquote(matches[0].removeprefix(_CONTROLLER_URI_PREFIX)) if len(matches) == 1 else ""
 
 
 def check(files: Mapping[str, bytes], controller_id: str | None) -> Credentials:
@@ -122,21 +123,21 @@ def check(files: Mapping[str, bytes], controller_id: str | None) -> Credentials:
             when = " once the leader unit has signed the certificate" if name != KEY else ""
             remedy = f"the charm writes it{when}; without a charm, run python -m dbaccessor.authority"
             raise BadCredentials(f"{name} does not exist yet", remedy)
-    authorities = _read(files, CA)
-    retired = _read(files, RETIRED)
-    own, *chain = _read(files, CERTIFICATE) or (None,)
-    if own is None or not authorities:
-        raise BadCredentials(f"{CA if own else CERTIFICATE} does not contain a certificate", _ASK_AGAIN)
-    fields = _describe(own, files[KEY], authorities)
-    named = controller_of(fields)
-    if controller_id is not None and named != controller_id:
-        whose = f"for member {named}" if named else "not for a member"
-        raise BadCredentials(f"{CERTIFICATE} is {whose}, but this is member {controller_id}", _ASK_AGAIN)
-    shown = "".join((own, *chain)).encode() + files[KEY]
-    begins = _moment(fields["notBefore"])
-    ends = _moment(fields["notAfter"])
+    authorities = _read_certificates(files, CA)
+    retired = _read_certificates(files, RETIRED)
+    certificate, *chain = _read_certificates(files, CERTIFICATE) or (None,)
+    if certificate is None or not authorities:
+        raise BadCredentials(f"{CA if certificate else CERTIFICATE} does not contain a certificate", _REISSUE_REMEDY)
+    fields = _describe(certificate, files[KEY], authorities)
+    owner_id = controller_of(fields)
+    if controller_id is not None and owner_id != controller_id:
+        owner = f"for member {owner_id}" if owner_id else "not for a member"
+        raise BadCredentials(f"{CERTIFICATE} is {owner}, but this is member {controller_id}", _REISSUE_REMEDY)
+    chain_and_key = "".join((certificate, *chain)).encode() + files[KEY]
+    not_before = _parse_time(fields["notBefore"])
+    not_after = _parse_time(fields["notAfter"])
     is_application = ("URI", APPLICATION_URI) in fields.get("subjectAltName", ())
-    return Credentials(named, begins, ends, authorities, retired, shown, is_application)
+    return Credentials(owner_id, not_before, not_after, authorities, retired, chain_and_key, is_application)
 
 
 def _describe(certificate: str, key: bytes, authorities: Iterable[str]) -> dict[str, Any]:
@@ -150,23 +151,25 @@ def _describe(certificate: str, key: bytes, authorities: Iterable[str]) -> dict[
     except ssl.SSLError as error:
         if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
             problem = f"{CERTIFICATE} does not match the key in {KEY}"
-        elif "PEM" in str(error):  # The certificate has passed `_read`, so the unreadable block is the key.
+        elif "PEM" in str(
+            error
+        ):  # The certificate has passed `_read_certificates`, so the unreadable block is the key.
             problem = f"{KEY} does not contain a private key"
         else:
             problem = f"{CERTIFICATE} cannot be used: {error.reason}"
     except ValueError:
         problem = f"{CERTIFICATE} contains an unreadable name"
-    raise BadCredentials(problem, _ASK_AGAIN)
+    raise BadCredentials(problem, _REISSUE_REMEDY)
 
 
-def _moment(text: str) -> datetime.datetime:
+def _parse_time(text: str) -> datetime.datetime:
     """Parse "Jan  5 09:34:43 2018 GMT". `ssl.cert_time_to_seconds` would import modules in the middle of a query."""
     month, day, clock, year, *_ = text.split()
     date = datetime.date(int(year), _MONTHS.index(month) + 1, int(day))
     return datetime.datetime.combine(date, datetime.time.fromisoformat(clock), datetime.UTC)
 
 
-def _read(files: Mapping[str, bytes], name: str) -> tuple[str, ...]:
+def _read_certificates(files: Mapping[str, bytes], name: str) -> tuple[str, ...]:
     blocks = tuple(pem.clean(block) for block in _BLOCK.findall(files.get(name, b"").decode(errors="replace")))
     for number, block in enumerate(blocks, 1):
         try:
@@ -174,6 +177,6 @@ def _read(files: Mapping[str, bytes], name: str) -> tuple[str, ...]:
             ssl.PEM_cert_to_DER_cert(block)
         except (ssl.SSLError, ValueError) as error:
             raise BadCredentials(
-                f"{name} cannot be read: certificate {number} in the file is damaged", _ASK_AGAIN
+                f"{name} cannot be read: certificate {number} in the file is damaged", _REISSUE_REMEDY
             ) from error
     return blocks

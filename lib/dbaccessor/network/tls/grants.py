@@ -1,8 +1,8 @@
-"""Defines `tls/applications.json`, which says which database each application's credential opens.
+"""Defines `tls/applications.json`, which specifies the database that each application's credential opens.
 
-Each credential has an authority of its own, whose key was discarded after it had signed one certificate. So the
-authority identifies the application, and no name in a certificate counts. The authorities are not in ca.pem, because
-a version that knows no grants would take their certificates for those of ordinary clients.
+Each credential has its own authority, whose key was discarded after signing one certificate. The authority therefore
+identifies the application, and names in the certificate are ignored. These authorities are not in ca.pem, because a
+version without grant support would treat their certificates as those of ordinary clients.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from dbaccessor.support import decoding
 log = logging.getLogger(__name__)
 
 FILE_NAME: Final = "applications.json"
-# The limit of every database (`dbaccessor.dqlite.workarounds.size_limits`).
+# The size limit for any database (`dbaccessor.dqlite.workarounds.size_limits`).
 MAX_MIB: Final = 5120
 
 
 class Grant(msgspec.Struct, frozen=True, rename="kebab", forbid_unknown_fields=True):
-    """One application's right to a database. `authority` is PEM. `max_connections` applies to each member."""
+    """One application's access to a database. `authority` is PEM. `max_connections` applies to each member."""
 
     database: str
     authority: str
@@ -37,7 +37,7 @@ def render(grants: Iterable[Grant]) -> bytes:
 
 
 def read(directory: Path) -> tuple[Grant, ...]:
-    """Return the grants in this folder. A file that is missing or not understood grants nothing."""
+    """Return the grants in this directory. A missing or unparsable file grants nothing."""
     path = directory / FILE_NAME
     try:
         return decoding.from_json(path.read_bytes(), tuple[Grant, ...])

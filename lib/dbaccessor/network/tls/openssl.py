@@ -1,4 +1,4 @@
-"""TLS contexts and certificates with Python's `ssl` alone, so that a client need not load cryptography."""
+"""Handles TLS contexts and certificates using only `ssl`, so that a client need not import cryptography."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _NO_CHECK_TIME: Final = 0x200000  # X509_V_FLAG_NO_CHECK_TIME, for which `ssl` h
 
 
 def verifying(protocol: int, anchors: str) -> ssl.SSLContext:
-    """Return a TLS context that accepts only certificates of these authorities (PEM). Raises ssl.SSLError."""
+    """Return a TLS context that accepts only certificates from these authorities (PEM). Raises ssl.SSLError."""
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     # The certificate names a controller, not a host, so the caller checks the controller id instead.
@@ -28,9 +28,9 @@ def verifying(protocol: int, anchors: str) -> ssl.SSLContext:
 
 def load_chain(context: ssl.SSLContext, chain: bytes) -> None:
     """Load certificate, chain and key from memory, because files could be replaced between two reads."""
-    with _nameless_file() as file:
+    with _open_anonymous_file() as file:
         os.write(file.fileno(), chain)
-        # Without a password, OpenSSL would ask at the terminal for that of an encrypted key.
+        # Without a password, OpenSSL would prompt on the terminal if the key were encrypted.
         context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")
 
 
@@ -43,7 +43,8 @@ def describe(certificate_and_key: bytes, anchors: str) -> dict[str, Any]:
     """Return the fields of a certificate, as `getpeercert` does. The certificate may have expired.
 
     `ssl` decodes only a peer's certificate, so this runs a handshake with itself, in memory. It raises
-    ssl.SSLCertVerificationError unless one of the authorities has signed the certificate, and ssl.SSLError for the key.
+    ssl.SSLCertVerificationError unless one of the authorities has signed the certificate, and ssl.SSLError for a bad
+    key.
     """
     verifier = verifying(ssl.PROTOCOL_TLS_SERVER, anchors)
     verifier.verify_flags = ssl.VERIFY_DEFAULT | _NO_CHECK_TIME
@@ -63,7 +64,7 @@ def describe(certificate_and_key: bytes, anchors: str) -> dict[str, Any]:
     return dict(server.getpeercert() or {})
 
 
-def _nameless_file() -> IO[bytes]:
+def _open_anonymous_file() -> IO[bytes]:
     if hasattr(os, "memfd_create"):  # conda-forge builds Python for a glibc that lacks it.
         return os.fdopen(os.memfd_create("tls"), "wb")
     return tempfile.TemporaryFile(dir=_SHARED_MEMORY if os.access(_SHARED_MEMORY, os.W_OK) else None)

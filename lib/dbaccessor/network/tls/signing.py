@@ -1,8 +1,8 @@
 """Creates keys, certificate requests and certificates, for the charm's leader and `dbaccessor.authority`.
 
-docs/explanation/security.md says how long certificates are valid, and why.
+docs/explanation/security.md explains how long certificates are valid, and why.
 
-Loading the cryptography package takes a third of the time of a short hook. So the charm imports this module only if it
+Loading the cryptography package takes a third of the time of a short hook, so the charm imports this module only if it
 has to create or read a certificate, which is rare.
 """
 
@@ -26,11 +26,11 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from dbaccessor.network.tls import cert_files
 
 LEAF_LIFETIME = datetime.timedelta(days=365)
-LEAF_RENEWAL = datetime.timedelta(days=120)  # Renew a certificate this long before its end.
+LEAF_RENEWAL = datetime.timedelta(days=120)  # Renew a certificate this long before it expires.
 AUTHORITY_LIFETIME = datetime.timedelta(days=3650)
 AUTHORITY_RENEWAL = 2 * LEAF_LIFETIME
 _BACKDATED = datetime.timedelta(days=1)
-# RFC 2606 reserves this domain: no host has a name there.
+# RFC 2606 reserves this domain, so no real host is in it.
 _NOWHERE = "invalid"
 _Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 _HOST = re.compile(r"[\w+.-]+://([^/:]+)")
@@ -75,7 +75,7 @@ class Authority:
 
 @dataclass(frozen=True)
 class ApplicationCredential:
-    """An application's key and certificate, and the certificate of the authority that has signed nothing else."""
+    """An application's key and certificate, and the certificate of the single-use authority that signed it."""
 
     key: str
     certificate: str
@@ -87,7 +87,7 @@ def _name(text: str) -> x509.Name:
 
 
 # The subject of each leaf certificate. Clients ignore it and check the alternative names instead. It has no dot, so an
-# outside authority does not take it for a host name whose ownership must be verified.
+# outside authority does not mistake it for a host name whose ownership must be verified.
 _NAME = _name("ha-controller")
 REQUEST = x509.CertificateSigningRequestBuilder().subject_name(_NAME)
 
@@ -107,35 +107,37 @@ def request(key: str) -> str:
 
 
 def found(now: datetime.datetime, before: str = "") -> Authority:
-    """Return a new self-signed authority. `before` is the certificate of the authority that it replaces, if any.
+    """Create a self-signed authority. `before` is the certificate of the authority that it replaces, if any.
 
     The new certificate is backdated to the start of `before`, so that controllers whose clocks are days slow accept it.
     """
-    begins = x509.load_pem_x509_certificate(before.encode()).not_valid_before_utc if before else now - _BACKDATED
+    not_before = x509.load_pem_x509_certificate(before.encode()).not_valid_before_utc if before else now - _BACKDATED
     key = ec.generate_private_key(ec.SECP256R1())
     # Two authorities need different names, or a verifier would confuse them.
     name = _name(f"HA Controller authority {secrets.token_hex(8)}")
-    own = _builder(name, key.public_key(), begins, now + AUTHORITY_LIFETIME).sign(key, hashes.SHA256())
-    return Authority(key_pem(key), pem(own))
+    certificate = _builder(name, key.public_key(), not_before, now + AUTHORITY_LIFETIME).sign(key, hashes.SHA256())
+    return Authority(key_pem(key), pem(certificate))
 
 
 def succeed(old: Authority, now: datetime.datetime, max_chain: int) -> Authority:
     """Return the authority that replaces `old`, with a `chain` of at most `max_chain` certificates."""
     new = found(now, old.certificate)
     signer = x509.load_pem_x509_certificate(old.certificate.encode())
-    own = x509.load_pem_x509_certificate(new.certificate.encode())
-    public = own.public_key()
-    assert isinstance(public, ec.EllipticCurvePublicKey)
-    begins = signer.not_valid_before_utc
-    ends = signer.not_valid_after_utc
-    link = _builder(own.subject, public, begins, ends, signer).sign(_load_key(old.key), hashes.SHA256())
+    certificate = x509.load_pem_x509_certificate(new.certificate.encode())
+    public_key = certificate.public_key()
+    assert isinstance(public_key, ec.EllipticCurvePublicKey)
+    not_before = signer.not_valid_before_utc
+    not_after = signer.not_valid_after_utc
+    link = _builder(certificate.subject, public_key, not_before, not_after, signer).sign(
+        _load_key(old.key), hashes.SHA256()
+    )
     return Authority(new.key, new.certificate, (pem(link), *old.chain)[:max_chain])
 
 
 def sign(authority: Authority, request_text: str, controller_id: str, now: datetime.datetime) -> str:
     """Return a certificate for the key of this request and for this controller. Raises BadRequest or BadClock.
 
-    If `controller_id` is "", the certificate is for a program that uses the databases, but is no member.
+    If `controller_id` is "", the certificate is for a program that uses the databases but is not a member.
     """
     issuer = x509.load_pem_x509_certificate(authority.certificate.encode())
     if now < issuer.not_valid_before_utc:
@@ -144,26 +146,26 @@ def sign(authority: Authority, request_text: str, controller_id: str, now: datet
             " clock"
         )
     try:
-        asked = x509.load_pem_x509_csr(request_text.encode())
-        key = asked.public_key()
-        good = asked.is_signature_valid
+        csr = x509.load_pem_x509_csr(request_text.encode())
+        key = csr.public_key()
+        is_signed = csr.is_signature_valid
     except (ValueError, TypeError, exceptions.UnsupportedAlgorithm) as error:
         raise BadRequest(f"the certificate request from controller {controller_id} cannot be read") from error
-    if not good or not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
+    if not is_signed or not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise BadRequest(f"the certificate request from controller {controller_id} is not signed with a P-256 key")
     purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
     # Controllers identify each other by the URI. Juju's own clients know no controller ids, and expect this host name.
     owner = [x509.UniformResourceIdentifier(cert_files.uri(controller_id)), x509.DNSName(cert_files.API_SERVER)]
     extensions = (purposes, x509.SubjectAlternativeName(owner)) if controller_id else (purposes,)
-    until = min(now + LEAF_LIFETIME, issuer.not_valid_after_utc)
-    builder = _builder(_NAME, key, issuer.not_valid_before_utc, until, issuer, extensions, authority=False)
+    not_after = min(now + LEAF_LIFETIME, issuer.not_valid_after_utc)
+    builder = _builder(_NAME, key, issuer.not_valid_before_utc, not_after, issuer, extensions, authority=False)
     return pem(builder.sign(_load_key(authority.key), hashes.SHA256()))
 
 
 def new_application_credential(now: datetime.datetime) -> ApplicationCredential:
-    """Return a credential with an authority of its own, whose key is discarded.
+    """Return a credential with its own authority, whose key is discarded.
 
-    The certificate lasts as long as the authority, because removing its grant revokes it at once.
+    The certificate lasts as long as the authority, because removing its grant revokes it immediately.
     """
     authority = found(now)
     issuer = x509.load_pem_x509_certificate(authority.certificate.encode())
@@ -186,7 +188,7 @@ def extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extensi
 
 
 def certificates(text: bytes) -> tuple[x509.Certificate, ...]:
-    """Return the certificates in a PEM text, in their order. Raises ValueError."""
+    """Return the certificates in PEM data, in order. Raises ValueError."""
     return tuple(x509.load_pem_x509_certificates(text)) if b"-----BEGIN CERTIFICATE-----" in text else ()
 
 
@@ -206,47 +208,58 @@ def link_to(authority: Authority, root: x509.Certificate, leaf: x509.Certificate
     Verifiers apply this limit to the authorities `between` too, so the link also permits their names.
     """
     signer = x509.load_pem_x509_certificate(authority.certificate.encode())
-    until = min(leaf.not_valid_after_utc, signer.not_valid_after_utc)
+    not_after = min(leaf.not_valid_after_utc, signer.not_valid_after_utc)
     purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
-    begins = signer.not_valid_before_utc
+    not_before = signer.not_valid_before_utc
     key_id = extension(root, x509.SubjectKeyIdentifier)
-    builder = _builder(root.subject, root.public_key(), begins, until, signer, [purposes], key_id=key_id)
+    builder = _builder(root.subject, root.public_key(), not_before, not_after, signer, [purposes], key_id=key_id)
     return pem(
-        builder.add_extension(_only(leaf, *between), critical=True).sign(_load_key(authority.key), hashes.SHA256())
+        builder.add_extension(_constrain_to_names(leaf, *between), critical=True).sign(
+            _load_key(authority.key), hashes.SHA256()
+        )
     )
 
 
-def _only(*certificates: x509.Certificate) -> x509.NameConstraints:
-    """Return a constraint that permits only the names in these certificates, and no name of another kind."""
-    names = [name for one in certificates for name in extension(one, x509.SubjectAlternativeName) or ()]
-    mails = [str(a.value) for one in certificates for a in one.subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)]
-    mails += [name.value for name in names if isinstance(name, x509.RFC822Name)]
+def _constrain_to_names(*certificates: x509.Certificate) -> x509.NameConstraints:
+    """Return a constraint that permits only the names in these certificates, and no names of other types."""
+    names = [name for certificate in certificates for name in extension(certificate, x509.SubjectAlternativeName) or ()]
+    emails = [
+        str(a.value)
+        for certificate in certificates
+        for a in certificate.subject.get_attributes_for_oid(NameOID.EMAIL_ADDRESS)
+    ]
+    emails += [name.value for name in names if isinstance(name, x509.RFC822Name)]
     hosts = [x509.IPAddress(ipaddress.ip_network(name.value)) for name in names if isinstance(name, x509.IPAddress)]
     dns = [name.value.removeprefix("*.") for name in names if isinstance(name, x509.DNSName)]
     uris = [_HOST.match(name.value) for name in names if isinstance(name, x509.UniformResourceIdentifier)]
-    # A kind without a real name gets a reserved domain, which forbids all others. The URIs that name controllers have
-    # no host (`cert_files.uri`), so they never pass. Agents and clients expect `API_SERVER` from the cluster alone.
-    domains = [x509.DNSName(name) for name in _real(name for name in dns if name.lower() != cert_files.API_SERVER)]
-    others: list[x509.GeneralName] = [x509.UniformResourceIdentifier(host) for host in _real(u[1] for u in uris if u)]
-    others += map(x509.RFC822Name, _real(mails))
-    everywhere = [x509.IPAddress(ipaddress.ip_network(net)) for net in ("0.0.0.0/0", "::/0")]
-    return x509.NameConstraints([*hosts, *domains, *others], None if hosts else everywhere)
+    # A name type without a real name gets a reserved domain, which forbids all others. Controller URIs have no host
+    # (`cert_files.uri`), so they never pass. Agents and clients expect `API_SERVER` only from the cluster.
+    domains = [
+        x509.DNSName(name) for name in _valid_names(name for name in dns if name.lower() != cert_files.API_SERVER)
+    ]
+    others: list[x509.GeneralName] = [
+        x509.UniformResourceIdentifier(host) for host in _valid_names(u[1] for u in uris if u)
+    ]
+    others += map(x509.RFC822Name, _valid_names(emails))
+    all_networks = [x509.IPAddress(ipaddress.ip_network(net)) for net in ("0.0.0.0/0", "::/0")]
+    return x509.NameConstraints([*hosts, *domains, *others], None if hosts else all_networks)
 
 
-def _real(names: Iterable[str]) -> list[str]:
-    """An empty name would permit everything."""
+def _valid_names(names: Iterable[str]) -> list[str]:
+    """Return the well-formed names, or a reserved domain if there are none. An empty name would permit everything."""
     return [name for name in names if re.fullmatch(r"\w[\w.+-]*(@[\w.-]+)?", name, re.ASCII)] or [_NOWHERE]
 
 
 def ends(certificate: str) -> datetime.datetime:
+    """Return the expiry time of a PEM certificate."""
     return x509.load_pem_x509_certificate(certificate.encode()).not_valid_after_utc
 
 
 def _builder(
     name: x509.Name,
     key: CertificatePublicKeyTypes,
-    begins: datetime.datetime,
-    ends: datetime.datetime,
+    not_before: datetime.datetime,
+    not_after: datetime.datetime,
     signer: x509.Certificate | None = None,
     extensions: Iterable[x509.ExtensionType] = (),
     *,
@@ -264,8 +277,8 @@ def _builder(
         .issuer_name(signer.subject if signer else name)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(begins)
-        .not_valid_after(ends)
+        .not_valid_before(not_before)
+        .not_valid_after(not_after)
         .add_extension(x509.BasicConstraints(ca=authority, path_length=None), critical=True)
         .add_extension(usage, critical=True)
         .add_extension(key_id or x509.SubjectKeyIdentifier.from_public_key(key), critical=False)

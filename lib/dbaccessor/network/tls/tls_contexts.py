@@ -1,8 +1,8 @@
-"""Makes the TLS contexts for controllers' connections. They refuse peers without a valid certificate of the cluster.
+"""Creates the TLS contexts for controller connections, which reject peers without a valid cluster certificate.
 
-Both sides show a certificate. OpenSSL checks the chain up to a trusted authority. `Contexts.identify` then returns the
-controller that owns the peer's certificate. `dbaccessor.member.proxy.proxy` and `dbaccessor.network.dial` check that
-this is the right controller. Replaced files apply to new connections only.
+Both sides present a certificate. OpenSSL checks the chain up to a trusted authority. `Contexts.identify` then returns
+the controller that owns the peer's certificate. `dbaccessor.member.proxy.proxy` and `dbaccessor.network.dial` check
+that this is the right controller. Replaced files apply to new connections only.
 
 Before Python 3.13, no public method returns the verified chain, so `_verified_chain` uses the private `_sslobj`.
 """
@@ -43,16 +43,16 @@ _ALERTS = {
     "TLSV1_ALERT_PROTOCOL_VERSION": "it uses a different TLS version",
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it did not present a certificate",
 }
-# OpenSSL's numbers for errors in the other side's certificate.
-_FAULTS = {9: "its certificate is not valid yet: compare the clocks", 10: "its certificate has expired"}
+# OpenSSL's error codes for problems with the other side's certificate.
+_VERIFY_ERRORS = {9: "its certificate is not valid yet: compare the clocks", 10: "its certificate has expired"}
 
 
 @dataclass(frozen=True)
 class Peer:
-    """The owner of the other side's certificate, "" for a program that is no controller.
+    """The owner of the other side's certificate. `controller_id` is "" for a program that is not a controller.
 
-    `retired`: the certificate's authority was replaced. Such a certificate identifies its owner, but permits nothing.
-    `grant`: the certificate is an application's, and permits only this.
+    `retired` means that the certificate's authority was replaced. Such a certificate identifies its owner, but permits
+    nothing. `grant` is set for an application's certificate, which permits only that grant.
     """
 
     controller_id: str
@@ -86,10 +86,10 @@ class Contexts:
 
 
 class Keyring:
-    """Makes the contexts from the files of one folder, and makes them again when the files change. Thread-safe.
+    """Builds the contexts from the files in one directory, and rebuilds them when the files change. Thread-safe.
 
-    The certificate must name `controller_id`. For a program that is no controller, `controller_id` is None. Such a
-    program may use any certificate of the cluster, and refuses peers with certificates of retired authorities.
+    The certificate must belong to `controller_id`, which is None for a program that is not a controller. Such a program
+    may use any of the cluster's certificates, and rejects peers with certificates from retired authorities.
     """
 
     def __init__(
@@ -105,93 +105,93 @@ class Keyring:
         self._lock = threading.Lock()
         self._contexts: Contexts | None = None
         self._grants: tuple[Grant, ...] = ()
-        self._bad: BadCredentials | None = None
-        self._refused: tuple[object, str, str] = (None, "", "")
+        self._error: BadCredentials | None = None
+        self._last_rejection: tuple[object, str, str] = (None, "", "")
         self._signature: tuple[tuple[int, ...], ...] = ()
 
     def current(self) -> Contexts:
         """Return the contexts for a new connection. Raises BadCredentials.
 
-        If the present files cannot be used, the last good ones stay in use until they expire.
+        If the current files cannot be used, the last valid ones stay in use until they expire.
         """
         with self._lock:
             self._reload()
             if self._contexts is None:
-                assert self._bad is not None
-                raise self._bad
+                assert self._error is not None
+                raise self._error
             self._contexts.credentials.at(self._now())
             return self._contexts
 
     def grants(self) -> tuple[Grant, ...]:
-        """Return the applications' grants as they are now, even while the last good certificates stay in use."""
+        """Return the applications' current grants, even while older certificates are still in use."""
         with self._lock:
             self._reload()
             return self._grants
 
     @property
     def is_application(self) -> bool:
-        """Whether the certificate says that it opens only one database. False while there is no certificate."""
+        """Whether the certificate is an application's, which opens only one database. False if there is none."""
         with self._lock:
             if self._contexts is None:
                 self._reload()
             return self._contexts is not None and self._contexts.credentials.is_application
 
     def problem(self) -> BadCredentials | None:
-        """Return what is wrong with the current files, even if the last good ones are still in use."""
+        """Return what is wrong with the current files, even if the last valid ones are still in use."""
         try:
             self.current()
         except BadCredentials as error:
             return error
-        return self._bad
+        return self._error
 
     def expiry(self) -> datetime.datetime | None:
-        """Return when the certificate in force expires, or has expired. None without a certificate."""
+        """Return the expiry time of the certificate in use, or None if there is no certificate."""
         contexts = self._contexts
         return None if contexts is None else contexts.credentials.ends
 
     def _reload(self) -> None:
         """Load the files if they have changed or were last rejected: a certificate may have become valid since."""
         signature = tuple(files.stamp(path) for path in _paths(self.directory))
-        if signature == self._signature and self._bad is None:
+        if signature == self._signature and self._error is None:
             return
         if self.controller_id is not None and signature != self._signature:
             self._grants = grants.read(self.directory)
         try:
             credentials = self._check(self._read())
-            fresh = _contexts(credentials, self._grants, also_retired=self.controller_id is not None)
+            contexts = _contexts(credentials, self._grants, also_retired=self.controller_id is not None)
             if self._contexts is not None and self._contexts.credentials.holds(self._now()):
-                fresh.credentials.at(self._now())
+                contexts.credentials.at(self._now())
         except BadCredentials as error:
-            if str(error) != str(self._bad):
+            if str(error) != str(self._error):
                 level = logging.WARNING if self._contexts is not None else logging.INFO
                 log.log(level, "%s: %s", self.directory, error)
-            self._bad = error
+            self._error = error
         else:
             log.info("certificate of %s, valid until %s", Peer(credentials.controller_id), credentials.ends.isoformat())
-            self._contexts, self._bad = fresh, None
-        # `signature` was taken before the reading. If the files were replaced since, the next call reads them again.
+            self._contexts, self._error = contexts, None
+        # `signature` was taken before reading, so if the files were replaced since, the next call reads them again.
         self._signature = signature
 
     def _check(self, contents: dict[str, bytes]) -> Credentials:
-        """Remember the last refusal, because a check takes milliseconds, and each connection asks again."""
-        refused, problem, remedy = self._refused
-        if refused == (contents, self.controller_id):
+        """Validate the files. The last rejection is cached, as a check takes milliseconds and runs per connection."""
+        rejected_input, problem, remedy = self._last_rejection
+        if rejected_input == (contents, self.controller_id):
             raise BadCredentials(problem, remedy)
         try:
             return cert_files.check(contents, self.controller_id)
         except BadCredentials as error:
-            self._refused = (contents, self.controller_id), str(error), error.remedy
+            self._last_rejection = (contents, self.controller_id), str(error), error.remedy
             raise
 
     def _read(self) -> dict[str, bytes]:
-        found = {}
+        contents = {}
         for name in cert_files.FILES:
             path = self.directory / name
             try:
                 with path.open("rb") as file:
                     if name == cert_files.KEY and stat.S_IMODE(os.fstat(file.fileno()).st_mode) & 0o077:
                         raise BadCredentials(f"{path} is accessible to users other than its owner", f"chmod 600 {path}")
-                    found[name] = pem.clean(reader.decode(file.read(reader.MAX_BYTES + 1), str(path))).encode()
+                    contents[name] = pem.clean(reader.decode(file.read(reader.MAX_BYTES + 1), str(path))).encode()
             except FileNotFoundError:
                 continue
             except reader.Unreadable as error:
@@ -199,7 +199,7 @@ class Keyring:
             except OSError as error:
                 problem = f"{path} cannot be read: {error.strerror}"
                 raise BadCredentials(problem, "check the directory's owner and permissions") from error
-        return found
+        return contents
 
 
 @functools.lru_cache
@@ -208,17 +208,17 @@ def _paths(directory: Path) -> tuple[Path, ...]:
 
 
 def explain(error: OSError | EOFError) -> str:
-    """Say in a few words why a handshake, or the first exchange after it, failed."""
+    """Briefly describe why a handshake, or the first exchange after it, failed."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return _FAULTS.get(
+        return _VERIFY_ERRORS.get(
             error.verify_code, f"its certificate is not signed by a trusted authority ({error.verify_message})"
         )
-    gone = isinstance(error, ssl.SSLEOFError | EOFError | ConnectionResetError | BrokenPipeError)
-    # Which error a cut handshake gives depends on its step, and on the versions of Python and OpenSSL.
-    gone |= isinstance(error, ssl.SSLZeroReturnError | ssl.SSLSyscallError)
-    gone |= getattr(error, "reason", None) == "UNEXPECTED_EOF_WHILE_READING"
+    is_closed = isinstance(error, ssl.SSLEOFError | EOFError | ConnectionResetError | BrokenPipeError)
+    # The error from an interrupted handshake depends on its stage, and on the Python and OpenSSL versions.
+    is_closed |= isinstance(error, ssl.SSLZeroReturnError | ssl.SSLSyscallError)
+    is_closed |= getattr(error, "reason", None) == "UNEXPECTED_EOF_WHILE_READING"
     # The ssl module raises ENOTCONN if the connection was reset before the handshake began.
-    if gone or (isinstance(error, OSError) and error.errno == errno.ENOTCONN):
+    if is_closed or (isinstance(error, OSError) and error.errno == errno.ENOTCONN):
         return "it closed the connection during the handshake"
     if isinstance(error, ssl.SSLError):
         reason = getattr(error, "reason", None) or ""
@@ -228,11 +228,11 @@ def explain(error: OSError | EOFError) -> str:
     return str(error) or type(error).__name__
 
 
-def _contexts(credentials: Credentials, granted: Iterable[Grant] = (), *, also_retired: bool) -> Contexts:
+def _contexts(credentials: Credentials, application_grants: Iterable[Grant] = (), *, also_retired: bool) -> Contexts:
     trusted = frozenset(ssl.PEM_cert_to_DER_cert(c) for c in credentials.authorities)
-    # Controllers of a retired authority must get through the handshake, to learn that their epoch has ended.
-    known = (*credentials.authorities, *(credentials.retired if also_retired else ()))
-    anchors = "".join(known)
+    # Controllers with a retired authority must complete the handshake, so they can learn that their epoch has ended.
+    authorities = (*credentials.authorities, *(credentials.retired if also_retired else ()))
+    anchors = "".join(authorities)
     try:
         server, client = (openssl.verifying(p, anchors) for p in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
         openssl.load_chain(server, credentials.pem)
@@ -240,13 +240,13 @@ def _contexts(credentials: Credentials, granted: Iterable[Grant] = (), *, also_r
     except ssl.SSLError as error:
         raise BadCredentials(f"{cert_files.CERTIFICATE} cannot be used: {error.reason}", "replace the files") from error
     server.num_tickets = 0  # Disable session resumption, because a resumed session skips the certificate checks.
-    return Contexts(credentials, server, client, trusted, _trust_applications(server, granted))
+    return Contexts(credentials, server, client, trusted, _trust_applications(server, application_grants))
 
 
-def _trust_applications(server: ssl.SSLContext, granted: Iterable[Grant]) -> dict[bytes, Grant]:
-    """Let the applications through the server's handshake. Return each grant by its authority, as DER."""
+def _trust_applications(server: ssl.SSLContext, application_grants: Iterable[Grant]) -> dict[bytes, Grant]:
+    """Make the server trust the applications' authorities. Return the grants, keyed by authority (DER)."""
     by_authority = {}
-    for grant in granted:
+    for grant in application_grants:
         try:
             # Only the first certificate: the server must trust no authority that `identify` does not know.
             first, footer, _ = grant.authority.partition(ssl.PEM_FOOTER)

@@ -1,4 +1,4 @@
-"""Names with the real resolver: slow DNS delays no loop, and without TLS a name leads only to loopback."""
+"""Host names with the real resolver: slow DNS blocks no event loop, and without TLS only loopback is used."""
 
 import asyncio
 import select
@@ -114,5 +114,5 @@ def debian_story(hosts, folder):
 
 
 @pytest.mark.long
-def test_a_member_whose_name_is_loopback_says_that_no_other_can_join(tmp_path):
+def test_member_whose_name_is_loopback_reports_that_no_other_can_join(tmp_path):
     private_dns.run(debian_story, tmp_path)

@@ -25,7 +25,7 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest):
 
 
 async def words(cluster: Cluster, *numbers: int) -> tuple[Member, dict[int, TermReport | None]]:
-    """Return the leader, and what each of these tells."""
+    """Return the leader, and the term report from each of these nodes."""
     connector = cluster.connector(*numbers)
     loop = asyncio.get_running_loop()
     leader = await connector.to_leader(deadline=loop.time() + 20)
@@ -43,7 +43,7 @@ async def words(cluster: Cluster, *numbers: int) -> tuple[Member, dict[int, Term
 
 
 async def all_tell_of(cluster: Cluster, *numbers: int) -> int:
-    """Wait until everybody tells of one term, in which the leader led the others; return that term."""
+    """Wait until all nodes report the same term under this leader, and return that term."""
     async with asyncio.timeout(20):
         while True:
             try:
@@ -67,7 +67,7 @@ async def write(cluster: Cluster, *numbers: int, rows: int = 20, value: str = "x
 
 
 def followed(cluster: Cluster, term: int) -> list[int]:
-    """Return who has heard that others follow it in this term."""
+    """Return the nodes that have seen others follow them in this term."""
     logs = [(cluster.root / f"{n}.log").read_text() for n in range(3)]
     return [n for n, text in enumerate(logs) if f"other nodes are following this node in term {term}\n" in text]
 

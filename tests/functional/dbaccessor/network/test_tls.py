@@ -1,4 +1,4 @@
-"""Whole controllers under TLS: certificates that come late, change under load, or belong to another controller."""
+"""Complete controllers with TLS: certificates that arrive late, change under load, or belong to another controller."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 
 class Writer:
-    """Appends numbers through whoever leads, on a thread of its own, and remembers which ones were acknowledged."""
+    """Appends numbers through the current leader on its own thread, and records which ones were acknowledged."""
 
     def __init__(self, cluster: Cluster, *numbers: int) -> None:
         self._database = Database(cluster.connector(*numbers), "t")
@@ -88,7 +88,7 @@ def log(cluster: Cluster, n: int) -> str:
 
 
 @pytest.mark.long  # It is killed in the midst of a rotation as well, below.
-def test_the_leader_is_killed_and_the_writes_go_on(cluster: Cluster):
+def test_writes_continue_after_the_leader_is_killed(cluster: Cluster):
     cluster.form(3)
     leader = cluster.leader(0)
     assert leader is not None
@@ -134,7 +134,7 @@ def test_certificate_of_another_controller_is_reported_and_not_used(cluster: Clu
     cluster.wait(lambda: cluster.serving(1), "it joins", 40)
 
 
-def test_a_controller_of_another_authority_stays_out_and_both_sides_say_why(cluster: Cluster):
+def test_controller_of_another_authority_is_refused_and_both_sides_report_why(cluster: Cluster):
     cluster.form(1)
     cluster.configure([0, 1])
     TestAuthority().write(cluster.state_dir(1) / cert_files.DIRECTORY, "1")
@@ -165,7 +165,7 @@ def test_plaintext_peer_gets_only_a_requires_tls_error(cluster: Cluster):
 
 
 def test_certificates_are_replaced_under_load_without_a_lost_write(cluster: Cluster):
-    """A whole rotation, controller by controller, and the leader killed once in the middle of it."""
+    """A complete rotation, one controller at a time, with the leader killed once partway through."""
     cluster.form(3)
     assert cluster.authority is not None
     with Writer(cluster, 0, 1, 2) as writer:
@@ -189,7 +189,7 @@ def test_certificates_are_replaced_under_load_without_a_lost_write(cluster: Clus
 
 
 @pytest.mark.long
-def test_an_answer_of_megabytes_comes_through_whole(cluster: Cluster):
+def test_multi_megabyte_response_arrives_intact(cluster: Cluster):
     cluster.form(3)
     text = "x" * 100_000
 
@@ -253,7 +253,7 @@ def test_newer_epoch_from_a_retired_certificate_is_ignored(cluster):
 
 
 async def as_member(cluster: Cluster, n: int, leader: str) -> Connection:
-    """Return a connection to the leader that is, by all it shows, the controller's own."""
+    """Return a connection to the leader that is indistinguishable from the controller's own."""
     own = json.loads((cluster.state_dir(n) / "identity.json").read_text())
     caller = Caller(own["cluster-uuid"], Epoch(**own["epoch"]), str(n), own["dqlite-id"])
     book = AddressBook(PORT, {str(i): cluster.address(i) for i in range(3)})

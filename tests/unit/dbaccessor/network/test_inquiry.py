@@ -1,4 +1,4 @@
-"""When a member counts as absent, and when it may still serve."""
+"""When a member counts as absent, and when it may still be serving."""
 
 import asyncio
 import dataclasses
@@ -23,7 +23,7 @@ def _no_earlier_lookups(monkeypatch):
 
 
 def hasty(port):
-    """Return a dialer for whose ordinary questions every member is too slow."""
+    """Return a dialer whose ordinary timeout is too short for every member."""
     return Dialer(Caller(), AddressBook(port), dataclasses.replace(timing.for_latency(), ask_seconds=0))
 
 

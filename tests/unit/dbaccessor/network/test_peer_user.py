@@ -53,7 +53,7 @@ def test_a_caller_that_has_closed_does_not_count_as_root(one_source):
         assert peer_user.user_of(accepted) is None
 
 
-def test_a_member_does_not_believe_another_users_listener():
+def test_member_does_not_trust_a_listener_of_another_user():
     async def answer(reader, writer):
         os.fchown(writer.get_extra_info("socket").fileno(), NOBODY, NOBODY)
         writer.write(handshake.encode(Answer(accepted=True)))

@@ -1,4 +1,4 @@
-"""Whether a real process runs, as /proc and the cgroups show it."""
+"""Whether a real process is running, according to /proc and the cgroups."""
 
 import os
 import signal

@@ -65,7 +65,7 @@ def test_unknown_stored_term_gives_no_term_report():
     assert given(started(None), 8, append_entries(3)) is None
 
 
-def test_own_terms_answers_at_once_until_the_node_restarts():
+def test_local_terms_responds_immediately_until_the_node_restarts():
     terms = started(1)
     runs = [terms]
     own = LocalTerms(terms, lambda: runs[0])

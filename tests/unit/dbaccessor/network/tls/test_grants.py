@@ -28,7 +28,7 @@ def application(tmp_path):
     return Keyring(tmp_path)
 
 
-def test_a_damaged_authority_leaves_the_other_grants_in_force(member, application):
+def test_damaged_authority_does_not_affect_the_other_grants(member, application):
     put(member.directory / grants.FILE_NAME, grants.render([Grant("blog", "damaged", 1, 1), GRANT]))
 
     assert run_handshake(application.current(), member.current()) == (Peer("0"), Peer("", grant=GRANT))

@@ -186,7 +186,7 @@ def test_the_certificate_of_another_controller_is_not_used(authority: TestAuthor
 
 
 @given(st.text(min_size=1, max_size=40))
-def test_any_text_can_be_a_controller_id(controller_id: str):
+def test_any_string_can_be_a_controller_id(controller_id: str):
     authority = TestAuthority()
 
     assert cert_files.check(authority.files(controller_id), controller_id).controller_id == controller_id
@@ -212,7 +212,9 @@ class TestTime:
         ("when", "sentence"),
         [(2 * YEAR, "expired at"), (-YEAR, "is not valid before")],
     )
-    def test_a_certificate_outside_its_time_is_refused_with_the_date(self, authority, tmp_path, when, sentence):
+    def test_certificate_outside_its_validity_period_is_refused_with_the_date(
+        self, authority, tmp_path, when, sentence
+    ):
         ring = Keyring(authority.write(tmp_path, "0"), "0", now=lambda: NOW + when)
 
         with pytest.raises(BadCredentials, match=sentence):
@@ -320,7 +322,7 @@ class TestReload:
 
 @pytest.mark.parametrize("sent", [b"", b"\x16", b"\x16\x03\x01\x02\x00\x01"])
 @pytest.mark.parametrize("options", [0, getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)])
-def test_a_cut_handshake_is_not_blamed_on_the_version_of_tls(sent, options):
+def test_interrupted_handshake_is_not_blamed_on_the_tls_version(sent, options):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.options |= options
     ours, theirs = socket.socketpair()
