@@ -32,7 +32,7 @@ ELSEWHERE = {
     ("member/policy/headline.py", "see `hactl engine`"): "only controllerd has workers",
     ("cli/status_view.py", "see `hactl engine`"): "only controllerd has workers",
     (
-        "member/policy/decide.py",
+        "member/policy/reasons.py",
         "wait for the charm to write it (see juju status); without a charm, call ownconf.write",
     ): "it has a file",
 }
