@@ -53,7 +53,7 @@ def changed(candidates):
         "juju status goes on to show what is not true any more",
         "dbaccessor.member.reporting.charm_hooks:CharmHooks.compare",
         "lambda self, present: None",
-        "tests/unit/dbaccessor/member/reporting/test_charm_hooks.py::test_a_headline_that_lasts_is_shown_within_seconds",
+        "tests/unit/dbaccessor/member/reporting/test_charm_hooks.py::test_persistent_headline_is_shown_within_seconds",
     ),
     Change(
         "a controller that has lost its address tells to revive the others",

@@ -29,11 +29,11 @@ CHANGES = (
         "dbaccessor.member.monitor:Monitor.restart_reason",
         "property(lambda self: self.node.restart_reason)",
         "tests/functional/dbaccessor/member/test_disk_faults.py"
-        "::test_leader_outlives_the_failed_write_of_a_committed_entry",
+        "::test_leader_survives_the_failed_write_of_a_committed_entry",
     ),
     Change(
         "a node goes on after it has failed to install a snapshot",
-        "dbaccessor.member.raft_watch:_fault_in",
+        "dbaccessor.member.raft_watch:_find_fault",
         'lambda following, timing: ""',
         "tests/unit/dbaccessor/member/test_raft_watch.py::test_slow_install_of_a_snapshot_is_a_fault_only_if_it_fails",
     ),

@@ -11,21 +11,21 @@ CHANGES = (
     ),
     Change(
         "a node goes on alone though the configuration names others",
-        "dbaccessor.member.policy.single_member:_configuration_names_others",
+        "dbaccessor.member.policy.single_member:_check_configuration",
         "lambda view, conf: None",
         "tests/unit/dbaccessor/member/policy/test_decide_reconfigure.py"
         "::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "a node goes on alone though another member may live",
-        "dbaccessor.member.policy.single_member:_members_not_silent",
+        "dbaccessor.member.policy.single_member:_check_members_silent",
         "lambda view, others: None",
         "tests/unit/dbaccessor/member/policy/test_decide_reconfigure.py"
         "::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
     Change(
         "a node goes on alone with an old log",
-        "dbaccessor.member.policy.single_member:_log_may_be_old",
+        "dbaccessor.member.policy.single_member:_check_log_is_newest",
         "lambda conf, identity, running: None",
         "tests/unit/dbaccessor/member/policy/test_decide_reconfigure.py"
         "::test_each_missing_reconfigure_condition_waits_with_its_reason",
@@ -55,7 +55,7 @@ def changed(hello, own, *rest):
     ),
     Change(
         "a controller may call itself another than its certificate says",
-        "dbaccessor.member.proxy.admission:_false_claim",
+        "dbaccessor.member.proxy.admission:_find_false_claim",
         "lambda hello, peer: None",
         "tests/unit/dbaccessor/member/proxy/test_refusing.py"
         "::test_a_caller_with_the_certificate_of_another_controller_is_refused",
@@ -137,7 +137,7 @@ async def changed(connector, leader, limit_seconds):
     ),
     Change(
         "a member puts data aside that no leader has vouched for",
-        "dbaccessor.member.policy.decide:_put_aside_once_led",
+        "dbaccessor.member.policy.decide:_put_aside_if_leader_exists",
         "lambda view, reason, identity: PutAside(reason)",
         "tests/unit/dbaccessor/member/policy/test_decide.py::test_needed_data_or_id_is_given_up_only_with_a_leader",
     ),
@@ -165,7 +165,7 @@ async def changed(connector, leader, limit_seconds):
         "a cluster beside a rival epoch calls itself healthy",
         "dbaccessor.member.policy.epochs:rival_of",
         "lambda one, other: False",
-        "tests/unit/dbaccessor/member/reporting/test_status_document.py::test_a_cluster_beside_a_rival_epoch_is_not_healthy",
+        "tests/unit/dbaccessor/member/reporting/test_status_document.py::test_cluster_with_a_rival_epoch_is_not_healthy",
     ),
     Change(
         "a removal may cost the cluster its quorum",

@@ -72,7 +72,7 @@ async def changed(dialer, member, address):
     ),
     Change(
         "a forked child keeps the node's locks and port, so that the member cannot start again",
-        "dbaccessor.member.forks:_belongs",
+        "dbaccessor.member.forks:_belongs_to_node",
         "lambda entry, paths, port: False",
         "tests/functional/dbaccessor/test_accessor.py::test_a_member_starts_again_while_a_child_that_it_forked_lives",
     ),

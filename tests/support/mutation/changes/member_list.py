@@ -35,10 +35,10 @@ CHANGES = (
     ),
     Change(
         "a member whose controller.conf was deleted goes on without the members that commands have added",
-        "dbaccessor.member.policy.single_member:_not_known_to_have_left",
+        "dbaccessor.member.policy.single_member:_members_not_departed",
         "lambda *_: set()",
         "tests/unit/dbaccessor/member/policy/test_decide_reconfigure.py"
-        "::test_member_of_connect_goes_on_alone_only_if_all_others_have_departed",
+        "::test_standalone_member_continues_alone_only_if_all_others_have_departed",
     ),
     Change(
         "a restart with the old arguments brings a removed member back",

@@ -15,7 +15,7 @@ CHANGES = (
         "dbaccessor.member.policy.cluster_identity:start_problem",
         "lambda *_: None",
         "tests/unit/dbaccessor/member/policy/test_cluster_identity.py"
-        "::test_a_node_without_fellow_members_does_not_start_beside_another_cluster",
+        "::test_node_without_peers_does_not_start_if_another_cluster_is_listed",
     ),
     Change(
         "an old copy of a single member supersedes the cluster that has grown from it",
@@ -49,7 +49,7 @@ changed = lambda members, *_: tuple(members)
         "an empty disk proves that its member has no newer writes",
         "dbaccessor.member.policy.witnesses:has_no_entries",
         "lambda peer, view: shows_no_entries(peer)",
-        "tests/unit/dbaccessor/member/policy/test_witnesses.py::test_empty_disks_are_no_witnesses",
+        "tests/unit/dbaccessor/member/policy/test_witnesses.py::test_empty_disk_is_not_evidence_without_a_charm",
     ),
     Change(
         "without TLS, every user of the machine gets in",

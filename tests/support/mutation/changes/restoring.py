@@ -57,7 +57,7 @@ CHANGES = (
     ),
     Change(
         "a restored member supersedes members that serve at its start",
-        "dbaccessor.member.policy.tentative_epoch:_objection",
+        "dbaccessor.member.policy.tentative_epoch:_find_objection",
         "lambda *_: None",
         _SERVING,
     ),
@@ -69,14 +69,14 @@ CHANGES = (
     ),
     Change(
         "restored members do not give way to each other",
-        "dbaccessor.member.policy.tentative_epoch:_goes_first",
+        "dbaccessor.member.policy.tentative_epoch:_takes_precedence",
         "lambda *_: False",
         "tests/unit/dbaccessor/member/policy/test_tentative_epoch.py"
-        "::test_of_two_restored_members_one_gives_way_and_the_other_waits_for_that",
+        "::test_one_of_two_restored_members_yields_and_the_other_waits_for_it",
     ),
     Change(
         "members are ready although a restore has split them",
-        "dbaccessor.member.policy.decide:_split",
+        "dbaccessor.member.policy.decide:_check_split",
         "lambda *_: None",
         "tests/unit/dbaccessor/member/policy/test_decide.py::test_a_split_lasts_until_the_rival_is_absent",
     ),
