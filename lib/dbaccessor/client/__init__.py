@@ -1,4 +1,4 @@
-"""The caller's side: finds the leader, and runs statements there or on the local replica.
+"""The client: finds the leader, and runs statements there or on the local replica.
 
-`core` has the rules, without I/O. `aio` runs them on an event loop, and `sync` in the program's threads.
+`core` contains the logic and does no I/O. `aio` drives it on an event loop, and `sync` in the program's own threads.
 """

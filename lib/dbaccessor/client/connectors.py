@@ -1,9 +1,9 @@
 """Connects to the leader: MemberConnector for the controllers themselves, OutsideConnector for other programs.
 
-All databases of a process share one connector, and so one search for the leader. The search asks all controllers again
-and again, with short pauses: long pauses would make a failover much longer. If each database searched for itself, the
-many questions would slow down the election. The search keeps its connections open, because a new TLS connection costs
-both sides a hundred times as much as an answer. For the same reason, `to_member` takes them over.
+All databases of a process share one connector, and therefore one leader search. The search polls all controllers at
+short intervals, because long ones would make a failover much slower. If each database ran its own search, the extra
+requests would slow down the election. The search keeps its connections open, because a new TLS connection costs both
+sides a hundred times as much as a request. For the same reason, `to_member` reuses them.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ from dbaccessor.state.identity import Epoch, controller_of, dqlite_id_of
 from dbaccessor.support.text import spelling
 
 _OWN_SECONDS = 0.2
-_OTHER = "belongs to another cluster or epoch"
-# The pause between two rounds of questions. It grows, because an election that has taken long may take much longer.
+_OTHER_CLUSTER = "belongs to another cluster or epoch"
+# The pause between polling rounds. It grows, because an election that is already slow may take much longer.
 _PAUSE_SECONDS = 0.02
-_GROWTH = 1.05
+_PAUSE_GROWTH = 1.05
 _MAX_PAUSE_SECONDS = 1.0
-# Under TLS, the connections of a search stay open this long. Every slow request begins a search, and a handshake with
-# each controller for each of them would slow the leader down further.
+# With TLS, a search's connections stay open for this long afterwards. Every slow request starts a search, and a new
+# handshake with every controller each time would slow the leader down further.
 _LINGER_SECONDS = 2.0
 
 
 class Connector:
-    """Connects to the leader and to other members. Subclasses know which addresses to ask, and which answers count."""
+    """Connects to the leader and other members. Subclasses decide which addresses to ask and which answers count."""
 
-    _OWN_TIMES = 1  # How often `_ask_own` is called in each pause.
+    _OWN_POLLS_PER_PAUSE = 1
 
     def __init__(self, dialer: Dialer) -> None:
-        # The raft names of former leaders that have stopped answering. A `Pool` reuses no idle connection to them.
+        # The Raft names of former leaders that have stopped responding. A `Pool` does not reuse connections to them.
         self.silent_nodes: set[str] = set()
         self._dialer = dialer
         self._searches = 0
@@ -53,8 +53,8 @@ class Connector:
         self._conversations: dict[str, Conversation] = {}
         self._lingering: asyncio.Task[None] | None = None
         self._problems: dict[str, str] = {}
-        # This future resolves to the leader's raft name as soon as a controller reports one.
-        self._news: asyncio.Future[str]
+        # This future resolves to the leader's Raft name as soon as a controller reports one.
+        self._next_report: asyncio.Future[str]
 
     def _addresses_to_ask(self) -> Iterable[str]:
         raise NotImplementedError
@@ -64,42 +64,42 @@ class Connector:
         raise NotImplementedError
 
     def _record(self, conversation: Conversation, answer: Answer | None) -> None:
-        """Take note of a question's outcome. `answer` is None if none came, or if it must be ignored."""
+        """Record the outcome of a request. `answer` is None if there was no response, or if it must be ignored."""
 
     def _is_outdated(self, address: str) -> bool:
-        """Return whether the members no longer list this address. An error names it last."""
+        """Return whether the members no longer list this address. Error messages mention such addresses last."""
         return False
 
     async def _ask_own(self) -> str:
-        """Return the leader's raft name if this machine's member knows it, or "". If so, no other member is asked."""
+        """Return the leader's Raft name if the local member knows it, in which case no other is asked, or else ""."""
         return ""
 
     async def to_leader(self, *, deadline: float) -> Connection:
         """Return a new connection to the leader. Raises NotReady if none is reached by `deadline` (event loop time)."""
-        failed = reason = ""
+        failed_name = reason = ""
         with self._searching():
             while name := await self._next_leader(deadline):
                 try:
-                    return await self._reach(name, self.to_member(name, deadline=deadline))
+                    return await self._dial_leader(name, self.to_member(name, deadline=deadline))
                 except (OSError, errors.DbAccessorError) as error:
-                    # The deadline cuts the last attempt short. That must not hide why this leader has refused before.
-                    if name != failed or retry.left(deadline):
-                        failed, reason = name, str(error)
+                    # The deadline cuts the last attempt short, which must not hide this leader's earlier error.
+                    if name != failed_name or retry.left(deadline):
+                        failed_name, reason = name, str(error)
             raise self._no_leader(reason)
 
     async def extra_to_leader(self, *, deadline: float) -> Connection:
-        """Try once to open a connection that the caller can do without. Raises ExtraConnectionRefused or NotReady."""
+        """Make one attempt to open an optional extra connection. Raises ExtraConnectionRefused or NotReady."""
         with self._searching():
             name = await self.find_leader(deadline=deadline)
             try:
-                return await self._reach(name, self._connect(name, deadline, is_extra=True))
+                return await self._dial_leader(name, self._connect(name, deadline, is_extra=True))
             except RefusedByPeer as error:
                 raise ExtraConnectionRefused(str(error)) from error
             except OSError as error:
                 raise self._no_leader(str(error)) from error
 
     async def find_leader(self, *, deadline: float) -> str:
-        """Do what `leader_name` does, but raise NotReady with the reasons at the deadline."""
+        """Like `leader_name`, but raise NotReady with the reasons if the deadline passes."""
         with self._searching():
             if name := await self._next_leader(deadline):
                 return name
@@ -113,35 +113,35 @@ class Connector:
         return errors.NotReady(f"no leader could be reached: {reason}")
 
     def _explain(self, problems: str) -> str:
-        """Return why the search has found no leader. `problems` says what went wrong at each address."""
+        """Return why the search found no leader. `problems` describes what went wrong at each address."""
         return "no member is the leader" + (f" ({problems})" if problems else "")
 
     async def leader_name(self, *, deadline: float) -> str:
-        """Return the leader's raft name as soon as any controller reports it, or "" if none does by the deadline."""
+        """Return the leader's Raft name as soon as any controller reports it, or "" if none does by the deadline."""
         with self._searching():
             return await self._next_leader(deadline)
 
     async def _next_leader(self, deadline: float) -> str:
         """Wait for the next report of a leader. Return "" at the deadline. Call this inside a `_searching` block."""
-        news, asking = self._news, self._tasks[""]
-        await asyncio.wait((news, asking), timeout=retry.left(deadline), return_when=asyncio.FIRST_COMPLETED)
-        if asking.done():
-            asking.result()
-        return news.result() if news.done() else ""
+        report, polling_task = self._next_report, self._tasks[""]
+        await asyncio.wait((report, polling_task), timeout=retry.left(deadline), return_when=asyncio.FIRST_COMPLETED)
+        if polling_task.done():
+            polling_task.result()
+        return report.result() if report.done() else ""
 
-    async def _reach(self, name: str, dial: Coroutine[None, None, Connection]) -> Connection:
+    async def _dial_leader(self, name: str, dial: Coroutine[None, None, Connection]) -> Connection:
         """Connect to the leader `name`. Give up once another leader is reported, because `name` may never answer."""
-        dialling = asyncio.create_task(dial)
+        dial_task = asyncio.create_task(dial)
         try:
-            while not dialling.done():
-                news = self._news
-                await asyncio.wait((dialling, news), return_when=asyncio.FIRST_COMPLETED)
-                if not dialling.done() and news.result() != name:
+            while not dial_task.done():
+                report = self._next_report
+                await asyncio.wait((dial_task, report), return_when=asyncio.FIRST_COMPLETED)
+                if not dial_task.done() and report.result() != name:
                     raise errors.NotReady(f"{name} is no longer the leader")
-            return dialling.result()
+            return dial_task.result()
         except BaseException:
-            if not dialling.cancel() and not dialling.cancelled() and dialling.exception() is None:
-                dialling.result().close()
+            if not dial_task.cancel() and not dial_task.cancelled() and dial_task.exception() is None:
+                dial_task.result().close()
             raise
 
     @contextlib.contextmanager
@@ -149,10 +149,10 @@ class Connector:
         self._searches += 1
         if self._searches == 1:
             loop = asyncio.get_running_loop()
-            lingering, self._lingering = self._lingering, None
-            if lingering is not None:
-                lingering.cancel()
-            self._news = loop.create_future()
+            linger_task, self._lingering = self._lingering, None
+            if linger_task is not None:
+                linger_task.cancel()
+            self._next_report = loop.create_future()
             self._problems = {"": "no addresses are known"}
             self._tasks = {"": loop.create_task(self._keep_asking())}
         may_linger = self._dialer.keyring is not None
@@ -174,16 +174,16 @@ class Connector:
                     self._lingering.add_done_callback(lambda done: self.hang_up() if done is self._lingering else None)
 
     def hang_up(self) -> None:
-        """Close what the last search has kept open. The connector can still be used."""
+        """Close the connections that the last search left open. The connector remains usable."""
         if not self._searches:
-            lingering, self._lingering = self._lingering, None
-            if lingering is not None:
-                lingering.cancel()
+            linger_task, self._lingering = self._lingering, None
+            if linger_task is not None:
+                linger_task.cancel()
             while self._conversations:
                 self._conversations.popitem()[1].close()
 
     async def _keep_asking(self) -> None:
-        """Ask all controllers again and again, without waiting for the slowest: the old leader may never answer."""
+        """Poll all controllers without waiting for the slowest, because the old leader may never respond."""
         loop = asyncio.get_running_loop()
         due, pause = loop.time(), _PAUSE_SECONDS
         while True:
@@ -194,8 +194,8 @@ class Connector:
                     if address not in self._tasks:
                         self._tasks[address] = loop.create_task(self._ask(address))
                 due = loop.time() + pause
-                pause = min(_GROWTH * pause, _MAX_PAUSE_SECONDS)
-            await asyncio.sleep(pause / self._OWN_TIMES)
+                pause = min(_PAUSE_GROWTH * pause, _MAX_PAUSE_SECONDS)
+            await asyncio.sleep(pause / self._OWN_POLLS_PER_PAUSE)
 
     async def _ask(self, address: str) -> None:
         conversation = self._conversations.setdefault(address, Conversation(self._dialer, address, patient=True))
@@ -216,8 +216,8 @@ class Connector:
         del self._tasks[address]
 
     def _notify(self, name: str) -> None:
-        news, self._news = self._news, asyncio.get_running_loop().create_future()
-        news.set_result(name)
+        report, self._next_report = self._next_report, asyncio.get_running_loop().create_future()
+        report.set_result(name)
 
     @property
     def identity(self) -> object:
@@ -230,7 +230,7 @@ class Connector:
 
     @property
     def report_lag_seconds(self) -> float:
-        """Return for how long `leader_name` may still name a leader that has fallen silent."""
+        """Return how long `leader_name` may keep reporting a leader that has stopped responding."""
         return 0.0
 
     @property
@@ -242,20 +242,20 @@ class Connector:
         return self._dialer.caller.name
 
     async def to_member(self, name: str, *, deadline: float) -> Connection:
-        """Return a new connection to the node with this raft name. Raises DialError or NotReady."""
+        """Return a new connection to the node with this Raft name. Raises DialError or NotReady."""
         return await self._connect(name, deadline, is_extra=False)
 
     async def _connect(self, name: str, deadline: float, *, is_extra: bool) -> Connection:
         dialled_as, limit_seconds = self._dialer.caller, min(retry.left(deadline), 1.0)
         token = interrupts.new_token()
-        # For an application, the leader checks the room for an extra connection only at the first Hello.
+        # For an application, the leader checks whether it has room for an extra connection only at the first Hello.
         reuse = None if is_extra else self._conversation_with(name)
         async with retry.in_time(deadline, f"{name} could not be reached in time"):
             reader, writer = await self._dialer.open_client(name, token, is_extra, reuse)
         return Connection(reader, writer, deadline_seconds=limit_seconds, name=name, dialled_as=dialled_as, token=token)
 
     async def to_terms(self, name: str, *, deadline: float) -> LocalTerms | RemoteTerms:
-        """Return a link that asks for the raft terms of the node `name`. Raises DialError or NotReady."""
+        """Return a connection for requesting the Raft terms of node `name`. Raises DialError or NotReady."""
         async with retry.in_time(deadline, f"{name} could not be reached in time"):
             return RemoteTerms(*await self._dialer.open_stream(name, "terms", reuse=self._conversation_with(name)))
 
@@ -264,9 +264,9 @@ class Connector:
 
 
 class MemberConnector(Connector):
-    """Connects a controller to the leader. `local` and `terms` return None while the controller's node does not run."""
+    """Connects a controller to the leader. `local` and `terms` return None while the controller's node is stopped."""
 
-    _OWN_TIMES = 5  # The local node may be the first to know the leader, and asking it is cheap.
+    _OWN_POLLS_PER_PAUSE = 5  # The local node may be the first to know the leader, and asking it is cheap.
 
     def __init__(
         self, dialer: Dialer, local: Callable[[], LocalNode | None], terms: Callable[[], Terms | None] = lambda: None
@@ -277,7 +277,7 @@ class MemberConnector(Connector):
 
     @property
     def report_lag_seconds(self) -> float:
-        return self._dialer.timing.election_seconds  # The local node reports whom it follows.
+        return self._dialer.timing.election_seconds  # The local node reports the leader that it follows.
 
     async def to_terms(self, name: str, *, deadline: float) -> LocalTerms | RemoteTerms:
         if name != self.own_name:
@@ -293,12 +293,12 @@ class MemberConnector(Connector):
         return probe.leader if probe is not None else ""
 
     def _addresses_to_ask(self) -> Iterable[str]:
-        own = self._dialer.caller.controller_id
-        return {address for number, address in self._dialer.book.addresses.items() if number != own}
+        own_id = self._dialer.caller.controller_id
+        return {address for controller_id, address in self._dialer.book.addresses.items() if controller_id != own_id}
 
     def _objection(self, answer: Answer) -> str | None:
         caller = self._dialer.caller
-        return None if answer.cluster_uuid == caller.cluster_uuid and answer.epoch == caller.epoch else _OTHER
+        return None if answer.cluster_uuid == caller.cluster_uuid and answer.epoch == caller.epoch else _OTHER_CLUSTER
 
 
 class OutsideConnector(Connector):
@@ -306,10 +306,10 @@ class OutsideConnector(Connector):
 
     - `addresses` returns the address for each controller id. It is called before every attempt.
     - `cluster_uuid` is the cluster to accept. None accepts the cluster of the first leader that answers.
-    - `keyring` holds a certificate of that cluster's authority. None switches TLS off, for loopback addresses only.
+    - `keyring` holds a certificate from that cluster's authority. None disables TLS, for loopback addresses only.
 
-    The connector stays with the first cluster that it finds, even if another has the same name, and never returns to an
-    earlier epoch. If two epochs have the same number, it stays in the first, and its errors name the other.
+    The connector sticks to the first cluster that it finds, even if another has the same name, and never goes back to
+    an earlier epoch. If two epochs have the same number, it stays in the first, and its errors mention the other.
     """
 
     def __init__(
@@ -327,12 +327,12 @@ class OutsideConnector(Connector):
 
     @property
     def is_application(self) -> bool:
-        """Whether the credential opens only one database, and so cannot read the list of databases."""
+        """Whether the credential is restricted to one database, and so cannot read the list of databases."""
         keyring = self._dialer.keyring
         return keyring is not None and keyring.is_application
 
     async def is_confirmed_by_member(self, question: Question, *, deadline: float) -> bool:
-        """Return whether this machine's member answers yes. If not, the caller must find out by itself."""
+        """Return whether the local member confirms `question`. If not, the caller must check for itself."""
         return False
 
     def _explain(self, problems: str) -> str:
@@ -354,27 +354,27 @@ class OutsideConnector(Connector):
         return set(addresses.values())
 
     def _objection(self, answer: Answer) -> str | None:
-        own, found = self._epoch, answer.epoch
-        if found is None:
-            return _OTHER
+        own, epoch = self._epoch, answer.epoch
+        if epoch is None:
+            return _OTHER_CLUSTER
         if self._uuid not in (None, answer.cluster_uuid, spelling.clean(answer.cluster_uuid)):
-            return f"{_OTHER}: its cluster is named {answer.cluster_uuid}, not {self._uuid}"
-        if objection := self._other_cluster(answer, found):
+            return f"{_OTHER_CLUSTER}: its cluster is named {answer.cluster_uuid}, not {self._uuid}"
+        if objection := self._other_cluster(answer, epoch):
             return objection
-        if own is not None and found != own and found.number <= own.number:
-            if found.number < own.number:
-                return _OTHER
+        if own is not None and epoch != own and epoch.number <= own.number:
+            if epoch.number < own.number:
+                return _OTHER_CLUSTER
             return (
                 f"belongs to another cluster: two epochs have the number {own.number}; this program follows {own.tag},"
-                f" but that member is in {found.tag}"
+                f" but that member is in {epoch.tag}"
             )
         if answer.leading:
-            self._uuid, self._epoch = answer.cluster_uuid, found
-            self._dialer.caller = Caller(cluster_uuid=answer.cluster_uuid, epoch=found)
+            self._uuid, self._epoch = answer.cluster_uuid, epoch
+            self._dialer.caller = Caller(cluster_uuid=answer.cluster_uuid, epoch=epoch)
         return None
 
     def _other_cluster(self, answer: Answer, epoch: Epoch) -> str | None:
-        """Return why an answer with the right cluster name is not from this program's cluster, None if it is."""
+        """Return why an answer with the right cluster name is not from this program's cluster, or None if it is."""
         own = self._epoch
         if own is None or epoch.cluster_id == own.cluster_id or epoch.has_new_id:
             return None

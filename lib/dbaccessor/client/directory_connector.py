@@ -1,4 +1,4 @@
-"""Connects a program to the cluster of one state directory, and to no other that answers at the same addresses."""
+"""Connects a program to the cluster that a state directory belongs to, ignoring others at the same addresses."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ class DirectoryConnector(FollowingConnector):
 
     The leader must be in the directory's epoch, or in a later one, which the directory's member is bound to join.
 
-    The connector asks the directory's member first, and searches only if that has no hint. A wrong hint costs only
-    time: each dial checks the certificate, the cluster and the epoch, and a node that does not lead serves no request.
+    The connector asks the directory's member first, and searches only if it gets no hint. A wrong hint only costs time,
+    because each dial checks the certificate, cluster and epoch, and only the leader serves requests.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class DirectoryConnector(FollowingConnector):
         hint = await self._own_member.leader()
         if hint is None:
             return ""
-        self._addresses_to_ask()  # This reads the directory's identity and the listed addresses again.
+        self._addresses_to_ask()  # This rereads the directory's identity and the listed addresses.
         answer = Answer(accepted=True, cluster_uuid=hint.cluster_uuid, epoch=hint.epoch, name=hint.leader, leading=True)
         if self._objection(answer) or not self._adopt_addresses(hint.addresses, hint.leader):
             return ""
@@ -79,8 +79,8 @@ class DirectoryConnector(FollowingConnector):
         own, directory = self._identity, self._store.state_dir
         if own is not None and epoch.cluster_id != (own.superseded or own.epoch).cluster_id:
             return f"belongs to a different cluster than the data in {directory}"
-        listed = {controller_of(member.name) for member in answer.members}
-        if own is None or (own.state == "joining" and answer.leading and own.controller_id not in listed):
+        member_ids = {controller_of(member.name) for member in answer.members}
+        if own is None or (own.state == "joining" and answer.leading and own.controller_id not in member_ids):
             return f"belongs to a cluster that the member in {directory} has not joined"
         local_epoch = own.superseded or own.epoch
         if epoch != local_epoch and epoch.number <= local_epoch.number:

@@ -21,7 +21,7 @@ _REFRESH_SECONDS: Final = 1.0
 
 
 class FollowingConnector(OutsideConnector):
-    """Dials a member where it has last answered, where it is listed, or where another member reaches it.
+    """Dials a member at the address where it last responded, where it is listed, or where another member reaches it.
 
     A wrong address costs only time: each dial checks the certificate, the cluster and the node's name.
     """
@@ -30,9 +30,9 @@ class FollowingConnector(OutsideConnector):
         self, addresses: Callable[[], Mapping[str, str]], port: int, cluster: str | None, keyring: Keyring | None
     ) -> None:
         super().__init__(addresses, port, cluster, keyring)
-        self._given: Mapping[str, str] = {}
-        self._answered: dict[str, str] = {}
-        self._told: dict[str, str] = {}
+        self._configured: Mapping[str, str] = {}
+        self._verified: dict[str, str] = {}
+        self._reported: dict[str, str] = {}
         self._listed: set[str] = set()  # The addresses in the latest answer that has any.
         self._failed_at: dict[tuple[str, str], float] = {}
         self._refreshed_at = -math.inf
@@ -44,7 +44,7 @@ class FollowingConnector(OutsideConnector):
             return await super().to_terms(name, deadline=deadline)
         except (OSError, errors.NotReady):
             self._failed_at[member, address] = time.monotonic()
-            self._choose()
+            self._choose_addresses()
             if time.monotonic() - self._refreshed_at >= _REFRESH_SECONDS:
                 self._refreshed_at = time.monotonic()
                 await self.leader_name(deadline=deadline)
@@ -54,9 +54,9 @@ class FollowingConnector(OutsideConnector):
         return errors.NotReady(without_node_ids(str(super()._no_leader(reason)), "member"))
 
     def _addresses_to_ask(self) -> Iterable[str]:
-        self._given = dict(self._addresses())
-        self._choose()
-        return {*self._given.values(), *self._dialer.book.addresses.values()}
+        self._configured = dict(self._addresses())
+        self._choose_addresses()
+        return {*self._configured.values(), *self._dialer.book.addresses.values()}
 
     def _record(self, conversation: Conversation, answer: Answer | None) -> None:
         address, now = conversation.address, time.monotonic()
@@ -67,36 +67,38 @@ class FollowingConnector(OutsideConnector):
         else:
             member = answer.controller_id
             self._failed_at.pop((member, address), None)
-            self._answered = {i: a for i, a in self._answered.items() if a != address} | {member: address}
-            told = {seen.controller_id: seen.address for seen in answer.sightings if seen.process}
-            self._failed_at |= {(i, a): now for i, a in self._told.items() if told.get(i, a) != a}
-            self._told |= told
+            self._verified = {i: a for i, a in self._verified.items() if a != address} | {member: address}
+            reported = {sighting.controller_id: sighting.address for sighting in answer.sightings if sighting.process}
+            self._failed_at |= {(i, a): now for i, a in self._reported.items() if reported.get(i, a) != a}
+            self._reported |= reported
             if answer.sightings:
-                self._listed = {address, answer.address, *(seen.address for seen in answer.sightings)}
-        self._choose()
+                self._listed = {address, answer.address, *(sighting.address for sighting in answer.sightings)}
+        self._choose_addresses()
 
-    def _adopt_addresses(self, told: Mapping[str, str], leader: str) -> bool:
-        """Note where another member reaches the members. Return whether this program would dial the same addresses.
+    def _adopt_addresses(self, reported: Mapping[str, str], leader: str) -> bool:
+        """Record the addresses that another member uses. Return whether this program would dial the same ones.
 
         If not, only a search shows which addresses work from here.
         """
-        self._told |= told
-        self._choose()
+        self._reported |= reported
+        self._choose_addresses()
         book = self._dialer.book
-        if not all(book.is_same(book.addresses[member], address) for member, address in told.items()):
+        if not all(book.is_same(book.addresses[member], address) for member, address in reported.items()):
             return False
-        leader_address = told.get(controller_of(leader), "")
-        return any(book.is_same(leader_address, known) for known in (*self._given.values(), *self._answered.values()))
+        leader_address = reported.get(controller_of(leader), "")
+        return any(
+            book.is_same(leader_address, other) for other in (*self._configured.values(), *self._verified.values())
+        )
 
     def _is_outdated(self, address: str) -> bool:
         is_same = self._dialer.book.is_same
         return bool(self._listed) and not any(is_same(address, listed) for listed in self._listed)
 
-    def _choose(self) -> None:
-        """Give the dialer one address for each member: the first that has not failed, or else the one due again."""
-        given = {i: a for i, a in self._given.items() if i != a or a not in self._answered.values()}
-        sources = self._answered, given, self._told
-        places = [place for source in sources for place in source.items()]
-        self._failed_at = {place: self._failed_at[place] for place in places if place in self._failed_at}
-        best_first = sorted(places, key=lambda place: self._failed_at.get(place, -math.inf))
+    def _choose_addresses(self) -> None:
+        """Give the dialer one address per member: the first that has not failed, or else the one that failed first."""
+        configured = {i: a for i, a in self._configured.items() if i != a or a not in self._verified.values()}
+        sources = self._verified, configured, self._reported
+        candidates = [pair for source in sources for pair in source.items()]
+        self._failed_at = {pair: self._failed_at[pair] for pair in candidates if pair in self._failed_at}
+        best_first = sorted(candidates, key=lambda pair: self._failed_at.get(pair, -math.inf))
         self._dialer.book = AddressBook(self._dialer.book.port, dict(reversed(best_first)))

@@ -1,7 +1,7 @@
 """Counts the requests to each database: how many there were, how they ended, and how long they took.
 
-Every request passes through this module, so it must be fast. It only increments numbers. A counter of prometheus_client
-would need a lock and six calls for each increment. `dbaccessor.member.reporting.metrics` converts them.
+Every request passes through this module, so it must be fast, and only increments plain numbers. A prometheus_client
+counter would need a lock and six calls per increment. `dbaccessor.member.reporting.metrics` converts the numbers.
 """
 
 from __future__ import annotations
@@ -12,10 +12,11 @@ from typing import Any
 
 from dbaccessor import errors
 
-# The histogram's limits in seconds. A local read on the leader takes 0.1 ms. A failing call takes until its deadline.
+# The histogram's bucket bounds in seconds. A local read on the leader takes 0.1 ms, and a failing call runs until its
+# deadline.
 _BUCKETS = (0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 
-# Labels for errors. "retryable" is Juju's word. Juju's label `no-rows` is missing: here, an empty result is no error.
+# Error labels. "retryable" is Juju's term. Juju's `no-rows` label is omitted, because an empty result is not an error.
 _ERRORS: dict[str, tuple[type[BaseException], ...]] = {
     "retryable": (errors.NotReady, errors.NotLeader),
     "indefinite": (errors.Indefinite,),
@@ -36,17 +37,17 @@ class Durations:
         self.seconds += seconds
 
     def buckets(self) -> list[tuple[str, float]]:
-        """Return what Prometheus expects: each limit, and the number of requests that took no longer than this."""
-        told = []
-        below = 0
+        """Return cumulative buckets for Prometheus: each bound, with the number of requests that took no longer."""
+        buckets = []
+        total = 0
         for bound, count in zip((*map(str, _BUCKETS), "+Inf"), self.counts, strict=True):
-            below += count
-            told.append((bound, float(below)))
-        return told
+            total += count
+            buckets.append((bound, float(total)))
+        return buckets
 
 
 class Namespace:
-    """The counts of one database. Change them only on the database's event loop. Any thread may read them."""
+    """The metrics of one database. Update them only on the database's event loop. Any thread may read them."""
 
     def __init__(self) -> None:
         self.active = 0
@@ -74,7 +75,7 @@ class Namespace:
 
 
 class Request:
-    """One request. Call `attempt` at the beginning of each attempt, and `answered` when a leader has answered."""
+    """Measures one request. Call `attempt` at the start of each attempt, and `answered` when a leader has responded."""
 
     def __init__(self, namespace: Namespace) -> None:
         self._namespace = namespace
@@ -93,24 +94,24 @@ class Request:
             self._namespace.retries += 1
 
     def answered(self) -> None:
-        space = self._namespace
-        space.last_ping_seconds = seconds = time.perf_counter() - self._started
-        space.last_ping_attempts = self._attempts
-        if seconds > space.max_ping_seconds:
-            space.max_ping_seconds = seconds
+        namespace = self._namespace
+        namespace.last_ping_seconds = seconds = time.perf_counter() - self._started
+        namespace.last_ping_attempts = self._attempts
+        if seconds > namespace.max_ping_seconds:
+            namespace.max_ping_seconds = seconds
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        space = self._namespace
+        namespace = self._namespace
         seconds = time.perf_counter() - self._started
-        space.active -= 1
+        namespace.active -= 1
         if error is None:
-            space.success += 1
-            space.succeeded.observe(seconds)
+            namespace.success += 1
+            namespace.succeeded.observe(seconds)
         else:
-            space.errors[next(label for label, kinds in _ERRORS.items() if isinstance(error, kinds))] += 1
-            space.failed.observe(seconds)
+            namespace.errors[next(label for label, kinds in _ERRORS.items() if isinstance(error, kinds))] += 1
+            namespace.failed.observe(seconds)
 
 
 def _duration(seconds: float) -> str:
-    """Return a duration as Juju's reports write it: a number with its unit."""
+    """Format a duration as in Juju's reports: a number followed by its unit."""
     return f"{seconds * 1000:.3f}ms" if seconds < 1 else f"{seconds:.3f}s"

@@ -1,4 +1,4 @@
-"""When this process has last written, through any connection. No local read may be older (`local_reads.freshness`)."""
+"""Records when this process last wrote on any connection. No local read may be older (`local_reads.freshness`)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import math
 import operator
 import time
 
-# Unlike `time.monotonic`, this clock goes on while the machine sleeps, and tests of programs do not freeze it.
+# Unlike `time.monotonic`, this clock advances while the machine is suspended, and programs' tests do not freeze it.
 now = functools.partial(time.clock_gettime, time.CLOCK_BOOTTIME)
 
 _ended_at = [-math.inf]
@@ -18,6 +18,6 @@ def ended_at() -> float:
 
 
 def note() -> None:
-    """Call this when a write has ended, with any outcome."""
-    # One call into C reads the clock and stores the time. So no other thread can put an earlier time over it.
+    """Record that a write has finished, whatever its outcome."""
+    # A single call into C reads the clock and stores the time, so no other thread can overwrite it with an earlier one.
     _ended_at[:] = map(operator.call, [now])

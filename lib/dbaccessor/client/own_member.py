@@ -1,8 +1,8 @@
-"""Asks the member on this machine what a program would otherwise ask the whole cluster.
+"""Asks the local member for information that a program would otherwise request from the whole cluster.
 
-The member already has connections to the others, and lets the programs that ask at the same time share one request. So
-a hundred workers can start together without hundreds of handshakes. A program never depends on the member: without a
-hint, or while the member is late, it finds out by itself.
+The member already has connections to the others, and coalesces concurrent requests from programs, so a hundred workers
+can start together without hundreds of handshakes. A program never depends on the member: if there is no hint, or the
+member is late, the program asks the cluster itself.
 """
 
 from __future__ import annotations
@@ -17,25 +17,25 @@ from typing import Final
 from dbaccessor.state import hint_socket
 from dbaccessor.state.hint_socket import Hint, Question, WhoLeads
 
-# A member that owes an answer for longer is late: it may be frozen. A shorter limit would send all programs of a busy
-# machine to the other members. A frozen leader has no successor much earlier anyway.
+# A member that takes longer than this to respond is *late*, and may be frozen. A shorter limit would send all programs
+# on a busy machine to the other members, and a frozen leader is not replaced much sooner anyway.
 LATE_SECONDS: Final = 1.0
 CONFIRM_SECONDS: Final = 2.0
 # A late member is asked again after this long.
 _GIVE_UP_SECONDS: Final = 10.0
-# While the member names no leader, it is asked at most this often.
+# While the member reports no leader, it is asked at most this often.
 _PAUSE_SECONDS: Final = 0.25
 
 
 class OwnMember:
-    """The member of one state directory, as its programs see it. Use it on one event loop at a time.
+    """A program's view of the member in one state directory. Use it on one event loop at a time.
 
-    A question outlasts a caller that gives up, so that the next caller knows that the member is late.
+    A request continues after its caller gives up, so that the next caller knows that the member is late.
     """
 
     def __init__(self, state_dir: Path) -> None:
         self._state_dir = state_dir
-        self._asked_at: dict[asyncio.Task[Hint | None], float] = {}  # The questions without an answer.
+        self._asked_at: dict[asyncio.Task[Hint | None], float] = {}  # The unanswered requests.
         self._leader_question: asyncio.Task[Hint | None] | None = None
         self._leader_asked_at = -math.inf
         self._knew_leader = True
@@ -43,8 +43,8 @@ class OwnMember:
     async def leader(self) -> Hint | None:
         """Return a hint that names the leader, or None.
 
-        If the member has named no leader the last time, return None at once, and ask only in the background. So the
-        caller's own search loses no time during an election.
+        If the member reported no leader last time, return None immediately and ask in the background, so that the
+        caller's own search is not delayed during an election.
         """
         question = self._leader_question
         if question is None or question.done():
@@ -56,7 +56,7 @@ class OwnMember:
         return await _wait_for(question, self._leader_asked_at + LATE_SECONDS - time.monotonic())
 
     async def confirm(self, question: Question, seconds: float) -> Hint | None:
-        """Return the member's yes, or None if it does not come within so many seconds."""
+        """Return the member's confirmation, or None if it does not arrive within `seconds`."""
         if self._is_late():
             return None
         return await _wait_for(self._send(question), min(seconds, CONFIRM_SECONDS))
@@ -65,8 +65,8 @@ class OwnMember:
         return time.monotonic() - min(self._asked_at.values(), default=math.inf) > LATE_SECONDS
 
     def _ask_for_leader(self) -> asyncio.Task[Hint | None]:
-        def record(answered: asyncio.Task[Hint | None]) -> None:
-            self._knew_leader = answered.cancelled() or answered.result() is not None
+        def record(task: asyncio.Task[Hint | None]) -> None:
+            self._knew_leader = task.cancelled() or task.result() is not None
 
         self._leader_asked_at = time.monotonic()
         self._leader_question = self._send(WhoLeads())

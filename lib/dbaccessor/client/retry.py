@@ -1,8 +1,8 @@
-"""Retries a failed operation until the caller's deadline, if the failed attempt has certainly changed nothing.
+"""Retries a failed operation until the caller's deadline, provided that the failed attempt changed nothing.
 
-After NotReady and NotLeader, it is certain that nothing was done. Typical reasons are a busy database, a checkpoint, a
-missing leader, a database that the node closed, or a connection that ended before COMMIT was sent. After Indefinite,
-the operation may have happened. After Refused, a retry would not help.
+NotReady and NotLeader guarantee that nothing was done. Typical reasons are a busy database, a checkpoint, a missing
+leader, a database that the node closed, or a connection that ended before COMMIT was sent. After Indefinite, the
+operation may have happened. After Refused, a retry would not help.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def left(deadline: float) -> float:
 
 @contextlib.asynccontextmanager
 async def in_time(deadline: float, problem: str) -> AsyncIterator[None]:
-    """Run the block. If it has not ended at `deadline`, cancel it, and raise NotReady with the text `problem`."""
+    """Run the block. If it is still running at `deadline`, cancel it and raise NotReady with the message `problem`."""
     try:
         async with asyncio.timeout_at(deadline):
             yield
@@ -39,7 +39,7 @@ async def in_time(deadline: float, problem: str) -> AsyncIterator[None]:
 
 
 def pauses() -> Iterator[float]:
-    """Yield the pauses between attempts, in seconds. They grow, and are partly random."""
+    """Yield the pauses between attempts, in seconds, using exponential backoff with jitter."""
     pause = FIRST_PAUSE_SECONDS
     while True:
         yield pause * random.uniform(0.5, 1.5)
@@ -47,9 +47,9 @@ def pauses() -> Iterator[float]:
 
 
 class Retries:
-    """The retry loop of one call, with its deadline and its pauses. A blocking driver replaces `has_time` and `pause`.
+    """The retry loop for one call, with its deadline and backoff. A blocking driver overrides `has_time` and `pause`.
 
-    `after` has the errors that cause another attempt. No further attempt begins once `given_up()` is true.
+    `after` lists the errors that are retried. No further attempt starts once `given_up()` is true.
     """
 
     def __init__(
@@ -90,10 +90,10 @@ class Retries:
 
 
 class Doubt:
-    """Surrounds a loop that retries after Indefinite. The loop sets `error`, and clears it if it learns the outcome.
+    """Wraps a loop that retries after Indefinite. The loop sets `error`, and clears it if it learns the outcome.
 
-    While `error` is set, every DbAccessorError leaves the block as Indefinite. The other errors say that nothing was
-    done, which is true only of the last attempt.
+    While `error` is set, any DbAccessorError that leaves the block is converted to Indefinite. The other errors imply
+    that nothing was done, which is true only of the last attempt.
     """
 
     def __init__(self) -> None:

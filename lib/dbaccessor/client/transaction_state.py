@@ -1,4 +1,4 @@
-"""What a session and the DB-API on top of it both know about a transaction. Jobs import this module too."""
+"""Transaction state shared by a session and the DB-API layer above it. Jobs import this module too."""
 
 from __future__ import annotations
 
@@ -20,25 +20,25 @@ class Policy:
     ends_at_or_rollback: bool = False
     """Whether a conflict under OR ROLLBACK ends the transaction. Otherwise its statements fail until a rollback."""
     fails_fast: bool = False
-    """Whether a write that must not wait fails without a request if this process has the write lock."""
+    """Whether a no-wait write fails without sending a request if this process holds the write lock."""
 
 
 @dataclass(eq=False)
 class TransactionState:
-    """One transaction of a program. A session makes a new one at each `begin`, so nothing has to be reset.
+    """The state of one transaction. A session creates a new one at each `begin`, so nothing has to be reset.
 
-    Only the session changes `is_open`. One store ends the transaction, so an exception cannot leave it half ended.
-    Each kind of session adds its own fields in a subclass.
+    Only the session changes `is_open`. A single assignment ends the transaction, so an exception cannot leave it half
+    ended. Each kind of session adds its own fields in a subclass.
     """
 
     is_open: bool
     is_deferred: bool = False
     """Whether its queries run on a snapshot until its first write."""
     expects_write: bool = False
-    """Whether the program's present call writes, so that the queries which prepare for it need no snapshot."""
+    """Whether the program's current call is a write, so the queries that prepare for it need no snapshot."""
 
     def is_lost(self) -> bool:
-        """Return whether it is certain that all its later statements and its commit will fail."""
+        """Return whether all its later statements and its commit are certain to fail."""
         return False
 
     def stop_deferring(self) -> None:
@@ -54,7 +54,7 @@ def savepoints_after(savepoints: list[Statement], statement: Statement) -> list[
     if statement.verb == "SAVEPOINT":
         return [*savepoints, statement]
     name = statements.savepoint_name(statement.sql)
-    for at in reversed(range(len(savepoints))):
-        if statements.savepoint_name(savepoints[at].sql).encode().upper() == name.encode().upper():
-            return savepoints[: at + (statement.verb == "ROLLBACK")]
+    for index in reversed(range(len(savepoints))):
+        if statements.savepoint_name(savepoints[index].sql).encode().upper() == name.encode().upper():
+            return savepoints[: index + (statement.verb == "ROLLBACK")]
     raise errors.Refused(f"no such savepoint: {name}", code=errors.ERROR)

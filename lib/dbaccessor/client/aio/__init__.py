@@ -1,1 +1,1 @@
-"""Transactions and confirmed reads on the leader, from any controller or from a program outside."""
+"""The asyncio client: transactions and linearizable reads on the leader, for controllers and external programs."""

@@ -1,7 +1,7 @@
-"""The calls of one `Database` that wait for their turn. Those of `execute` can commit together, as a *group*.
+"""Queues the pending calls of one `Database`, and commits consecutive `execute` calls together as a *group*.
 
-A group is an ordinary transaction with one mark, so it commits at most once. Each call gets the outcome that it would
-have had alone, in the order of the calls. If a group fails as a whole, its calls run one by one.
+A group is an ordinary transaction with a single commit mark, so it commits at most once. Each call gets the same
+outcome as if the calls had run separately, in order. If the group as a whole fails, its calls run one at a time.
 """
 
 from __future__ import annotations
@@ -26,15 +26,16 @@ from dbaccessor.network import local_writers
 
 MAX_WRITES: Final = 64
 _MAX_WRITE_BYTES: Final = 48 << 10
-# The first round trip carries so many writes, and each further one twice as many as the last one has completed.
+# The number of writes in the first round trip. Each later one carries twice as many as the previous one completed.
 _FIRST_WRITES: Final = 16
-# A group takes no further writes once it has run this long, because other processes wait for the write lock.
+# A group stops accepting writes after this long, because other processes are waiting for the write lock.
 FULL_SECONDS = 0.15
-# A group is given up after half of the time that its most urgent call has left, but within these limits.
+# A group times out after half of the time that its most urgent call has left, clamped to these limits.
 _MIN_SECONDS: Final = 0.1
 MAX_SECONDS = 0.5
 _MAX_ATTEMPTS: Final = 3
-# After a group has failed, there is none for so long. The statements may be slow, or the leader too old for groups.
+# Grouping is suspended for this long after a group fails. The statements may be slow, or the leader may be too old to
+# support groups.
 _PAUSE_SECONDS: Final = 5.0
 _UNANSWERED: Final = "the statement was sent with a COMMIT, but no response has arrived"
 
@@ -43,7 +44,7 @@ _Work = ReplayableTransaction[Connection]
 
 @dataclass(eq=False)
 class Write:
-    """One call of `Database.execute`. While `outcome` is None, no group has stored anything of it."""
+    """One `Database.execute` call. While `outcome` is None, no group has committed it."""
 
     call: Call
     deadline: float
@@ -55,24 +56,24 @@ class Write:
 
 
 class Backlog:
-    """The waiting calls, in their order. `make_route` returns the route of a transaction with the given deadline."""
+    """The pending calls, in order. `make_route` returns the route for a transaction with the given deadline."""
 
     def __init__(self, make_route: Callable[[float], PoolRoute]) -> None:
         self._make_route = make_route
         self._waiting: dict[object, None] = {}
         self._paused_until = 0.0
-        # A group has a task of its own, because the cancellation of one caller must not hit the others.
+        # A group runs in its own task, so that cancelling one caller does not affect the others.
         self._task: asyncio.Task[None] | None = None
 
     @contextlib.contextmanager
     def waiting(self, write: Write | None) -> Iterator[None]:
-        """List a call while the block runs. None stands for a transaction, which no later write may overtake."""
-        place = write or object()
-        self._waiting[place] = None
+        """Keep a call in the queue while the block runs. None represents a transaction, which no write may overtake."""
+        entry = write or object()
+        self._waiting[entry] = None
         try:
             yield
         finally:
-            del self._waiting[place]
+            del self._waiting[entry]
             if not self._waiting and self._task is not None:
                 self._task.cancel()
 
@@ -80,32 +81,32 @@ class Backlog:
         """Return the writes at the head of the queue that can commit together."""
         writes: list[Write] = []
         if _now() >= self._paused_until:
-            for place in itertools.islice(self._waiting, MAX_WRITES):
-                if not isinstance(place, Write) or place.outcome is not None or not place.fits_group:
+            for entry in itertools.islice(self._waiting, MAX_WRITES):
+                if not isinstance(entry, Write) or entry.outcome is not None or not entry.fits_group:
                     break
-                writes.append(place)
+                writes.append(entry)
         return writes
 
     def start_group(self, first: Write) -> asyncio.Task[None]:
-        """Commit the next group in the background. No other write of the `Database` may be on its way meanwhile."""
+        """Commit the next group in the background. The `Database` must have no other write in flight."""
         self._task = asyncio.create_task(self._commit_group(first))
         return self._task
 
     async def _commit_group(self, first: Write) -> None:
-        """Give at least one call its outcome, or else pause the groups."""
+        """Set the outcome of at least one call, or else suspend grouping."""
         is_done = False
         try:
             for _ in range(_MAX_ATTEMPTS):
                 if is_done := await self._attempt(first):
                     return
         except errors.DbAccessorError:
-            pass  # Each call meets its own error when it runs alone.
+            pass  # Each call will get its own error when it runs separately.
         finally:
             if not is_done and self._waiting:
                 self._paused_until = _now() + _PAUSE_SECONDS
 
     async def _attempt(self, first: Write) -> bool:
-        """Return False if the transaction was rolled back, because a caller has given up on one of its writes."""
+        """Try to commit one group. Return False if it was rolled back because a caller abandoned one of its writes."""
         route = self._make_route(first.deadline)
         work = ReplayableTransaction(route, replays=False)
         with local_writers.writing() as route.writer:
@@ -116,7 +117,7 @@ class Backlog:
                 return True
             writes = self.next_group()
             route.deadline = max(write.deadline for write in (first, *writes))
-            transaction = Transaction(work, route)  # It sends the heartbeats.
+            transaction = Transaction(work, route)  # This object sends the heartbeats.
             try:
                 await route.writer.open(route.own_name(), route.deadline, read_only=False)
                 outcomes = await _run(work, writes) if writes else {}
@@ -132,10 +133,10 @@ class Backlog:
 
 
 async def _run(work: _Work, writes: Sequence[Write]) -> dict[Write, Outcome]:
-    """Run as many of the writes as the time permits. Their outcomes hold only if the transaction commits."""
+    """Run as many of the writes as time permits. Their outcomes are valid only if the transaction commits."""
     began_at = _now()
-    least_seconds_left = retry.left(min(write.deadline for write in writes))
-    deadline = began_at + min(MAX_SECONDS, max(_MIN_SECONDS, least_seconds_left / 2))
+    min_seconds_left = retry.left(min(write.deadline for write in writes))
+    deadline = began_at + min(MAX_SECONDS, max(_MIN_SECONDS, min_seconds_left / 2))
     outcomes: dict[Write, Outcome] = {}
     count = _FIRST_WRITES
     while part := writes[len(outcomes) : len(outcomes) + count]:
@@ -154,7 +155,7 @@ async def _run(work: _Work, writes: Sequence[Write]) -> dict[Write, Outcome]:
 
 async def _commit(transaction: Transaction, outcomes: dict[Write, Outcome]) -> None:
     for write in outcomes:
-        write.outcome = errors.Indefinite(_UNANSWERED)  # A call whose deadline comes first gets this.
+        write.outcome = errors.Indefinite(_UNANSWERED)  # Reported if the call's deadline passes first.
     try:
         await transaction.commit()
     except errors.DbAccessorError as error:

@@ -1,10 +1,10 @@
-"""Commits many small writes of one kind, from many callers, in one transaction. Each caller gets its own outcome.
+"""Batches many small writes of the same kind into one transaction, and gives each caller its own result.
 
-Dqlite allows one writer at a time, and the next writer waits until raft has replicated the transaction. So a
-GroupCommit puts all waiting requests into one batch, which it sends as JSON. The whole batch needs only two statements
-and one round of replication. Each controller has its own GroupCommit, and these compete for the write lock.
+Dqlite allows one writer at a time, and the next writer has to wait until Raft has replicated the transaction. A
+GroupCommit therefore combines all pending requests into one batch, encoded as JSON, which needs only two statements and
+one round of replication. Each controller has its own GroupCommit, and they compete for the write lock.
 
-A `Batch` has the two statements for one table. In this example, a request must name a lease's current counter:
+A `Batch` holds the two statements for one table. In this example, a request must supply a lease's current counter:
 
     INSERT INTO lease (name, holder, counter)
         SELECT value->>0, value->>1, value->>2 + 1 FROM json_each(?) WHERE true
@@ -42,29 +42,29 @@ MAX_BYTES = 28 * 1024
 
 @dataclass(frozen=True)
 class Batch:
-    """Two statements that carry out many requests on one table at once. Raises Refused if a statement is unsuitable.
+    """A pair of statements that apply many requests to one table. Raises Refused if either statement is unsuitable.
 
     Each request is an array of values. The first `key_width` values are its key, and a batch has at most one request
     for each key. Both statements get the array of all requests as their only parameter. Each row that `ask` returns
     begins with the ordinal of its request (`key` of json_each).
 
-    A `write` that fails must change nothing. So OR FAIL is refused, and the table must not use ON CONFLICT FAIL.
+    A failed `write` must have no effect, so OR FAIL is rejected, and the table must not use ON CONFLICT FAIL.
     """
 
     write: str
     ask: str
     key_width: int = 1
     rising: bool = False
-    """True if each accepted request changes its row, for example increments a counter.
+    """True if every accepted request changes its row, for example by incrementing a counter.
 
     COMMIT then needs a quorum, so the leader does not have to be confirmed separately.
     """
 
     def __post_init__(self) -> None:
         for sql, kind in ((self.write, statements.Kind.WRITE), (self.ask, statements.Kind.READ)):
-            found = statements.check(sql, ("[]",))
-            if found.kind is not kind or found.returning:
-                raise errors.Refused(f"this {found.verb} cannot be used as a batch's {kind.value} statement")
+            statement = statements.check(sql, ("[]",))
+            if statement.kind is not kind or statement.returning:
+                raise errors.Refused(f"this {statement.verb} cannot be used as a batch's {kind.value} statement")
         if statements.fails_in_part(self.write):
             # OR FAIL keeps the rows written before an error, and the COMMIT that is already sent would commit them.
             raise errors.Refused("OR FAIL is not allowed in a batch: a batch is atomic")
@@ -72,7 +72,7 @@ class Batch:
 
 @dataclass(eq=False)
 class _Request:
-    """One caller's values, which wait for a batch."""
+    """One caller's values, waiting to be included in a batch."""
 
     key: tuple[Given, ...]
     json: bytes
@@ -89,20 +89,21 @@ class GroupCommit:
         self._leader_check = leader_check
         self._batch = batch
         self._waiting: deque[_Request] = deque()
-        self._taken: list[_Request] = []
+        self._in_flight: list[_Request] = []
         self._task: asyncio.Task[None] | None = None
         self._problem = "it has not been attempted yet"
 
     async def submit(self, *values: Given, deadline_seconds: float = 10) -> tuple[Any, ...] | None:
         """Write one request.
 
-        Return the row that `ask` finds for it in the same transaction, without the ordinal. Return None if there is no
-        such row. The answer is linearizable, even if nothing changed. If one caller is cancelled, the others go on.
+        Return the row that `ask` produces for it in the same transaction, without the ordinal, or None if there is no
+        such row. The result is linearizable even if nothing changed. Cancelling one caller does not affect the others.
         Raises
 
-        - Refused if the request is wrong; ConstraintFailed if it breaks a constraint; Overloaded if the queue is full;
+        - Refused if the request is invalid, ConstraintFailed if it violates a constraint, and Overloaded if the queue
+          is full;
         - NotReady if nothing was done by the deadline;
-        - Indefinite if the write may have been done.
+        - Indefinite if the write may have been committed.
         """
         deadline = self._connections.deadline(deadline_seconds)
         outcome = asyncio.get_running_loop().create_future()
@@ -114,19 +115,19 @@ class GroupCommit:
         self._waiting.append(request)
         if self._task is None:
             self._task = asyncio.create_task(self._work())
-        late = asyncio.get_running_loop().call_at(deadline, self._fail_late, request)
+        deadline_timer = asyncio.get_running_loop().call_at(deadline, self._fail_at_deadline, request)
         try:
-            with Request(self._connections.measured) as measured:
-                measured.attempt()
-                answer = await request.outcome
-                measured.answered()
-                return answer
+            with Request(self._connections.measured) as measurement:
+                measurement.attempt()
+                row = await request.outcome
+                measurement.answered()
+                return row
         finally:
-            late.cancel()
+            deadline_timer.cancel()
             last_write.note()
 
     def close(self) -> None:
-        """Stop. Callers whose request was already sent get Indefinite, and the others get NotReady."""
+        """Stop committing. Requests that were already sent fail with Indefinite, and the rest with NotReady."""
         self._connections.close()
         if self._task is not None:
             self._task.cancel()
@@ -134,12 +135,12 @@ class GroupCommit:
         self._fail_all()
 
     def _fail_all(self) -> None:
-        for request in (*self._taken, *self._waiting):
+        for request in (*self._in_flight, *self._waiting):
             self._fail(request, errors.Indefinite if request.sent else errors.NotReady, "the database was closed")
-        self._taken = []
+        self._in_flight = []
         self._waiting.clear()
 
-    def _fail_late(self, request: _Request) -> None:
+    def _fail_at_deadline(self, request: _Request) -> None:
         if request.sent:
             self._fail(
                 request, errors.Indefinite, "timed out waiting for a response; the batch may have been committed"
@@ -151,30 +152,30 @@ class GroupCommit:
         pauses = retry.pauses()
         try:
             while self._waiting:
-                self._taken = self._take()
+                self._in_flight = self._take_batch()
                 try:
-                    if self._taken:
-                        await self._commit(self._taken)
+                    if self._in_flight:
+                        await self._commit(self._in_flight)
                         pauses = retry.pauses()
                 except (errors.NotReady, errors.NotLeader) as error:
                     # Nothing was done. Put the requests back at the front of the queue, for the next batch.
                     self._problem = str(error)
-                    for request in self._taken:
+                    for request in self._in_flight:
                         request.sent = False
-                    self._waiting.extendleft(reversed(self._taken))
-                    self._taken = []
+                    self._waiting.extendleft(reversed(self._in_flight))
+                    self._in_flight = []
                     await asyncio.sleep(next(pauses))
         finally:
             self._task = None
             self._fail_all()
 
-    def _take(self) -> list[_Request]:
+    def _take_batch(self) -> list[_Request]:
         """Take one batch from the front of the queue. If several requests have the same key, take only the first."""
-        taken: list[_Request] = []
-        passed: list[_Request] = []
+        batch: list[_Request] = []
+        skipped: list[_Request] = []
         keys: set[tuple[Given, ...]] = set()
         size = 0
-        while self._waiting and len(taken) < MAX_REQUESTS:
+        while self._waiting and len(batch) < MAX_REQUESTS:
             request = self._waiting[0]
             if not request.outcome.done() and request.key not in keys and size and size + len(request.json) > MAX_BYTES:
                 break
@@ -182,18 +183,18 @@ class GroupCommit:
             if request.outcome.done():
                 continue  # The caller gave up before anything was sent.
             if request.key in keys:
-                passed.append(request)
+                skipped.append(request)
                 continue
             keys.add(request.key)
-            taken.append(request)
+            batch.append(request)
             size += len(request.json) + 1
-        self._waiting.extendleft(reversed(passed))
-        return taken
+        self._waiting.extendleft(reversed(skipped))
+        return batch
 
     async def _commit(self, requests: Sequence[_Request]) -> None:
         """Write these requests, and set the outcome of each. Raises NotReady or NotLeader if nothing was done."""
         try:
-            written, rows = await self._write(requests)
+            sent_requests, rows = await self._write(requests)
         except errors.Indefinite as error:
             for request in requests:
                 self._fail(request, errors.Indefinite, str(error), error.code)
@@ -201,37 +202,37 @@ class GroupCommit:
             if len(requests) == 1:
                 self._fail(requests[0], type(error), str(error), error.code)
                 return
-            # One of the requests is wrong, so none was written. Commit each half separately, until only that one fails.
+            # One of the requests is invalid, so none was written. Bisect the batch until only that request fails.
             for request in requests:
                 request.sent = False
             half = len(requests) // 2
             await self._commit(requests[:half])
             await self._commit(requests[half:])
         else:
-            found = {row[0]: row[1:] for row in rows}
-            for ordinal, request in enumerate(written):
+            rows_by_ordinal = {row[0]: row[1:] for row in rows}
+            for ordinal, request in enumerate(sent_requests):
                 if not request.outcome.done():
-                    request.outcome.set_result(found.get(ordinal))
+                    request.outcome.set_result(rows_by_ordinal.get(ordinal))
 
     async def _write(self, requests: Sequence[_Request]) -> tuple[Sequence[_Request], Sequence[tuple[Any, ...]]]:
-        """Write the requests whose callers still wait. Return these requests, and the rows that `ask` returned."""
+        """Write the requests whose callers are still waiting. Return them, and the rows that `ask` produced."""
         deadline = max(request.deadline for request in requests)
 
         async def commit(connection: Connection) -> tuple[Sequence[_Request], Sequence[tuple[Any, ...]]]:
-            # It may have taken long to find the leader. If a caller's deadline has passed, the caller already knows
-            # that nothing was done. So its request must not be written any more.
-            waiting = [request for request in requests if not request.outcome.done()]
-            if not waiting:
+            # Finding the leader may have taken a while. A caller whose deadline has passed was told that nothing was
+            # done, so its request must no longer be written.
+            pending = [request for request in requests if not request.outcome.done()]
+            if not pending:
                 return (), ()
-            for request in waiting:
+            for request in pending:
                 request.sent = True
-            argument = (b"[" + b",".join(request.json for request in waiting) + b"]").decode()
+            argument = (b"[" + b",".join(request.json for request in pending) + b"]").decode()
             try:
-                result, found = await connection.group(
+                result, query_result = await connection.group(
                     self._batch.write, self._batch.ask, argument, deadline_seconds=retry.left(deadline)
                 )
             except errors.Refused:
-                # A deposed leader may have refused the request because of old data. So first confirm the leader.
+                # A deposed leader may have rejected the request because of stale data, so confirm the leader first.
                 await self._leader_check.confirm_read(connection, deadline=deadline)
                 raise
             if not (self._batch.rising and result.rows_affected):
@@ -241,7 +242,7 @@ class GroupCommit:
                     if not result.rows_affected:
                         raise
                     raise errors.Indefinite(f"committed, but the leader could not be confirmed: {error}") from error
-            return waiting, found.rows
+            return pending, query_result.rows
 
         return await self._connections.use(deadline, commit)
 
@@ -253,7 +254,7 @@ class GroupCommit:
 def _encode(values: tuple[Given, ...]) -> bytes:
     for position, value in enumerate(values, 1):
         if value is not None and not isinstance(value, (int, str)):
-            # Refuse bytes, because JSON has no blobs, and floats, because SQLite can misread their last digit in JSON.
+            # Reject bytes because JSON has no blobs, and floats because SQLite can misread their last digit in JSON.
             raise errors.Refused(
                 f"value {position}: type {type(value).__name__} is not supported in a batch; use int or str"
             )

@@ -1,12 +1,12 @@
-"""The table in which triggers record changes for `dbaccessor.client.aio.watch`, and the SQL of these triggers. No I/O.
+"""Generates the SQL for the change log that `dbaccessor.client.aio.watch` reads, and for its triggers. No I/O.
 
-SQLite fires a table's newest trigger first. Ours must be the newest, because another one can change the row again
-before ours has run, or skip ours with RAISE(IGNORE). A new object of the schema gets the highest rowid in
-`sqlite_schema`. So an empty index on the log, the *mark*, is created after our triggers. A trigger behind the mark is
-either newer than ours, or is one of ours that a migration has dropped and created again.
+SQLite fires a table's newest trigger first. Ours must be the newest, because another trigger could change the row again
+before ours runs, or skip ours with RAISE(IGNORE). A new schema object gets the highest rowid in `sqlite_schema`, so we
+create an empty index on the log, the *mark*, right after our triggers. A trigger that comes after the mark is either
+newer than ours, or one of ours that a migration has dropped and recreated.
 
-Version 0.3.0 has only the AFTER triggers, and reads the same log during an upgrade. So their names and the form of a
-key must stay.
+Version 0.3.0 has only the AFTER triggers, and reads the same log during an upgrade, so their names and the key format
+must not change.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from dbaccessor.sql.tokens import quoted
 LOG: Final = "schema_change"
 KEPT: Final = 100_000
 OPERATIONS: Final = ("insert", "update", "delete")
-# An entry that says: the triggers were made now, so earlier changes to this table may be missing.
+# This entry records that the triggers were just created, so earlier changes to the table may be missing.
 BEGAN: Final = "began"
-# An entry that says: the next change to the table in `key` may be missing or out of order. Its `name` is LOG, so that
-# a watch of version 0.3.0, which cannot renew the triggers, passes over it.
+# This entry records that the next change to the table in `key` may be missing or out of order. Its `name` is LOG so
+# that a 0.3.0 watch, which cannot recreate the triggers, ignores it.
 DOUBT: Final = "doubt"
 
-# `tag` tells an entry from another one with the same number, as after a restore.
+# `tag` distinguishes entries that have the same sequence number, as can happen after a restore.
 CREATE: Final = (
     f"CREATE TABLE {LOG} (seq INTEGER PRIMARY KEY, tag TEXT NOT NULL DEFAULT (hex(randomblob(6))),"
     " name TEXT NOT NULL, operation TEXT NOT NULL, key TEXT)"
@@ -36,10 +36,10 @@ APPEND: Final = f"INSERT INTO {LOG} (name, operation, key)"
 
 
 class Triggers(enum.Enum):
-    """What a table's triggers are worth."""
+    """The state of a table's change-log triggers."""
 
     CURRENT = "current"
-    OUTDATED = "outdated"  # The log is sound so far, but they must be made anew.
+    OUTDATED = "outdated"  # The log is complete so far, but the triggers must be recreated.
     BROKEN = "broken"  # Changes may be missing from the log.
 
 
@@ -59,19 +59,19 @@ def objects(table: str) -> str:
 
 
 def judge(table: str, rowids: Mapping[str, int]) -> Triggers:
-    """`rowids` has the rowid of each of the table's `objects`, by name."""
+    """Return the state of a table's triggers. `rowids` maps the name of each of its `objects` to a rowid."""
     order = sorted(rowids, key=rowids.__getitem__)
-    ours = trigger_names(table)
+    own_triggers = trigger_names(table)
     if mark(table) not in order:
-        is_released_form = order[-3:] == ours[:3] and ours[3] not in order
+        is_released_form = order[-3:] == own_triggers[:3] and own_triggers[3] not in order
         return Triggers.OUTDATED if is_released_form else Triggers.BROKEN
-    if not set(ours) <= set(order[: order.index(mark(table))]):
+    if not set(own_triggers) <= set(order[: order.index(mark(table))]):
         return Triggers.BROKEN
     return Triggers.CURRENT if order[-1] == mark(table) else Triggers.OUTDATED
 
 
 def renewal(table: str, key: Mapping[str, str]) -> Iterator[str]:
-    """Yield the statements that make the table's triggers and mark anew. `key` has each column's collation."""
+    """Yield the statements that recreate the table's triggers and mark. `key` maps its key columns to collations."""
     bodies = [_after(table, operation, key) for operation in OPERATIONS]
     bodies += [_before(table, operation) for operation in OPERATIONS]
     yield f"DROP INDEX IF EXISTS {quoted(mark(table))}"
@@ -82,25 +82,27 @@ def renewal(table: str, key: Mapping[str, str]) -> Iterator[str]:
 
 
 def decode(key: str | bytes) -> tuple[Any, ...] | None:
-    """Return the values of a logged key. Return None if version 0.3.0 has logged one of them inexactly."""
+    """Return the values of a logged key, or None if version 0.3.0 logged one of them inexactly."""
 
-    def exact(number: str) -> float:
+    def parse_real(number: str) -> float:
         if "E" not in number:
             raise ValueError("only 15 digits")
         return float(number)
 
     try:
-        flat = json.loads(key if isinstance(key, str) else key.decode(errors="surrogateescape"), parse_float=exact)
+        items = json.loads(
+            key if isinstance(key, str) else key.decode(errors="surrogateescape"), parse_float=parse_real
+        )
     except ValueError:
         return None
-    if any(isinstance(value, list | dict) for value in flat):
+    if any(isinstance(value, list | dict) for value in items):
         return None
-    pairs = zip(flat[::2], flat[1::2], strict=True)
+    pairs = zip(items[::2], items[1::2], strict=True)
     return tuple(bytes.fromhex(value) if is_blob else value for is_blob, value in pairs)
 
 
 def _encode(values: Sequence[str]) -> str:
-    """Return the SQL for a key as a JSON array. JSON has no blobs, so a flag before each value says if it is one."""
+    """Return SQL that encodes a key as a JSON array. JSON has no blobs, so each value is preceded by a blob flag."""
     # SQLite's JSON functions round a real to 15 digits. They also embed the result of another one unquoted, unless an
     # operator has been applied to it.
     pairs = (
@@ -113,7 +115,7 @@ def _encode(values: Sequence[str]) -> str:
 
 
 def _before(table: str, operation: str) -> str:
-    """Return a trigger that logs a doubt while another trigger is newer, even if that one is soon dropped again."""
+    """Return a trigger that logs a DOUBT entry whenever a newer trigger exists, even one that is dropped soon after."""
     newest = f"(SELECT name {objects(table)} ORDER BY rowid DESC LIMIT 1)"
     when = f"{newest} IS NOT {_literal(mark(table))}"
     return f"BEFORE {operation.upper()} ON {quoted(table)} WHEN {when} BEGIN {_doubt(table, '1')} {_trim()} END"
@@ -126,19 +128,19 @@ def _after(table: str, operation: str, key: Mapping[str, str]) -> str:
 
     def exists(row: str, equals: str) -> str:
         # The key's own collation lets SQLite use the index.
-        terms = (f"t.{c} {equals} {row}.{c} COLLATE {each}" for c in columns for each in (columns[c], "BINARY"))
+        terms = (f"t.{c} {equals} {row}.{c} COLLATE {collate}" for c in columns for collate in (columns[c], "BINARY"))
         return f"EXISTS (SELECT 1 FROM {quoted(table)} AS t WHERE {' AND '.join(terms)})"
 
-    def log(what: str, row: str, condition: str = "1") -> str:
-        # Foreign keys act before any AFTER trigger, and the triggers of their rows can undo this change. Several rows
-        # may have the key NULL, so a remaining one says nothing about a deleted one.
-        undone = exists(row, "=") if what == "delete" else f"NOT {exists(row, 'IS')}"
-        entry = f"{_literal(table)}, '{what}', {_encode([f'{row}.{column}' for column in columns])}"
-        return f"{_doubt(table, f'{condition} AND {undone}')} {APPEND} SELECT {entry} WHERE {condition};"
+    def log(logged_operation: str, row: str, condition: str = "1") -> str:
+        # Foreign key actions run before any AFTER trigger, and triggers on the affected rows can undo this change.
+        # Several rows may have a NULL key, so finding one does not mean that a delete was undone.
+        is_undone = exists(row, "=") if logged_operation == "delete" else f"NOT {exists(row, 'IS')}"
+        entry = f"{_literal(table)}, '{logged_operation}', {_encode([f'{row}.{column}' for column in columns])}"
+        return f"{_doubt(table, f'{condition} AND {is_undone}')} {APPEND} SELECT {entry} WHERE {condition};"
 
     if operation == "update":
-        moved = f"NOT ({same_key})"
-        body = log("update", "new", same_key) + log("delete", "old", moved) + log("insert", "new", moved)
+        key_changed = f"NOT ({same_key})"
+        body = log("update", "new", same_key) + log("delete", "old", key_changed) + log("insert", "new", key_changed)
     else:
         body = log(operation, "new" if operation == "insert" else "old")
     return f"AFTER {operation.upper()} ON {quoted(table)} BEGIN {body} {_trim()} END"
@@ -149,7 +151,7 @@ def _doubt(table: str, condition: str) -> str:
 
 
 def _trim() -> str:
-    # The oldest entry that stays is the position of a watch that is KEPT changes behind.
+    # The oldest entry that is kept is the position of a watch that is KEPT changes behind.
     return f"DELETE FROM {LOG} WHERE seq < (SELECT max(seq) FROM {LOG}) - {KEPT};"
 
 

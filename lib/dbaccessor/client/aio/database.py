@@ -1,12 +1,12 @@
-"""Transactions and reads on one namespace (a Dqlite database), carried out by the leader.
+"""Runs transactions and reads on the leader, for one namespace (a Dqlite database).
 
-Any controller can run a transaction: this module finds the leader. If an attempt has certainly changed nothing, it is
-repeated until the deadline (`dbaccessor.client.retry`). If no leader says in time whether a write has happened, the
-call raises Indefinite. Without a leader or a quorum, every call raises NotReady at its deadline.
+Any controller can run a transaction, because this module finds the leader. An attempt that is known to have changed
+nothing is retried until the deadline (`dbaccessor.client.retry`). If no leader reports the outcome of a write in time,
+the call raises Indefinite. Without a leader or a quorum, every call raises NotReady at its deadline.
 
 Reads are linearizable: each returned value was current at some moment after the call began. Other voters confirm each
-read (`dbaccessor.client.aio.leader_check`). `consistency="leader"` skips this confirmation, and saves one round of
-requests. But a leader that was paused and replaced then returns old data, until it notices the new leader.
+read (`dbaccessor.client.aio.leader_check`). `consistency="leader"` skips this confirmation and saves one round of
+requests, but a leader that was paused and deposed then returns stale data until it notices the new leader.
 
 Each Database has its own connections and queues, so a stuck database does not block the others.
 """
@@ -50,21 +50,21 @@ Consistency = Literal["linearizable", "leader"]
 # the leader answers all of them in one thread.
 _WRITERS = 1
 _READERS = 8
-# So much of a streamed result stays in memory.
+# How much of a streamed result is kept in memory.
 _STREAM_MEMORY_BYTES = 1 << 20
-# After a write that the leader could not share, even two waiting writes form a group for so long. They are likely to be
-# of the same kind, and each would need a transaction too.
+# After a write that could not join a shared commit, even two pending writes are grouped for this long. They are
+# probably of the same kind, and each would need its own transaction too.
 _UNSHARED_SECONDS = 1.0
 
 _T = TypeVar("_T")
 
 
 class Database:
-    """One Dqlite database (a namespace). Its writing transactions run one after another, and its reads in parallel.
+    """One Dqlite database (a namespace). Write transactions run one at a time, and reads run concurrently.
 
-    The databases of a process share a `confirmer`. Without a `confirmer`, this database creates its own. `gate` is
-    called before a connection is opened, see `dbaccessor.client.aio.pool`. Databases that share a `budget` limit their
-    connections together.
+    The databases of a process share a `confirmer`; if none is given, this database creates its own. `gate` is called
+    before a connection is opened (see `dbaccessor.client.aio.pool`). Databases that share a `budget` have a combined
+    connection limit.
     """
 
     def __init__(
@@ -88,7 +88,7 @@ class Database:
         self._counters = TaskCounters()
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
-        """Number and name of the schema patches that could not run yet when this program called `create_database`."""
+        """The schema patches that were deferred when this program called `create_database`, as names by number."""
 
     async def __aenter__(self) -> Database:
         return self
@@ -105,17 +105,16 @@ class Database:
     async def transaction(self, *, read_only: bool = False, deadline_seconds: float = 10) -> AsyncIterator[Transaction]:
         """Run the block as one transaction on the leader. Commit when the block ends, and roll back when it raises.
 
-        After a change of leader, the statements are replayed, and the block goes on if their results are the same.
+        After a leader change, the statements are replayed, and the block continues if their results are the same.
 
-        BEGIN is retried until the deadline. If the block still runs at the deadline, the transaction is rolled back at
-        once. The next statement or the end of the block then raises NotReady.
+        BEGIN is retried until the deadline. If the block is still running at the deadline, the transaction is rolled
+        back immediately, and the next statement or the end of the block raises NotReady.
 
-        The reads are confirmed only when the block ends without an error. Until then they may be old data, so do not
-        act on them. With `read_only`, all statements see the data of one moment, and writers need not wait for the
-        block. Raises
+        Reads are confirmed only when the block ends without an error. Until then they may be stale, so do not act on
+        them. With `read_only`, all statements see the same snapshot, and the block does not delay writers. Raises
 
         - NotReady or NotLeader if nothing was done, or if the reads could not be confirmed;
-        - Indefinite if COMMIT was not answered, and no leader tells its outcome by the deadline;
+        - Indefinite if COMMIT got no response, and no leader reports its outcome by the deadline;
         - Refused if a statement failed.
         """
         deadline = self._writers.deadline(deadline_seconds)
@@ -126,7 +125,7 @@ class Database:
                 async with self._transact(work, route, request) as transaction:
                     yield transaction
             except errors.Refused as error:
-                await self._name_patch(error)
+                await self._raise_if_patched(error)
                 raise
 
     def _route(self, read_only: bool, deadline: float) -> PoolRoute:
@@ -179,14 +178,14 @@ class Database:
         foreign_keys: bool = True,
         deadline_seconds: float = 10,
     ) -> _T:
-        """Run `fn` in a transaction. Return the result of `fn` when the transaction is committed and confirmed.
+        """Run `fn` in a transaction, and return its result once the transaction is committed and confirmed.
 
-        If an attempt has certainly changed nothing, the whole transaction is repeated. So `fn` may be called several
-        times, and must change nothing outside its transaction. After Indefinite, there is no retry.
+        If an attempt is known to have changed nothing, the whole transaction is retried. `fn` may therefore be called
+        several times, and must have no side effects outside its transaction. Indefinite is never retried.
 
-        With `foreign_keys=False`, SQLite ignores foreign keys: if a row is deleted, the rows that refer to it stay as
-        they are. So a table can be dropped and created again, although other tables refer to it. All references are
-        checked before COMMIT. If one refers to a missing row, Refused is raised.
+        With `foreign_keys=False`, SQLite does not enforce foreign keys, and deleting a row leaves the rows that
+        reference it untouched. This lets you drop and recreate a table that other tables reference. All references are
+        checked before COMMIT, and Refused is raised if one points to a missing row.
         """
         deadline = self._writers.deadline(deadline_seconds)
         with Request(self._measured) as request:
@@ -213,11 +212,11 @@ class Database:
         try:
             return await retry.Retries(deadline, lambda: self._is_closed() or work.retries_exhausted).run(attempt)
         except errors.Refused as error:
-            await self._name_patch(error)
+            await self._raise_if_patched(error)
             raise
 
     async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> Result:
-        """Run and commit one statement that writes. Calls that wait at the same time share their commit."""
+        """Run and commit one write statement. Calls that are waiting at the same time share a commit."""
         deadline = self._writers.deadline(deadline_seconds)
         with Request(self._measured) as request:
             statement = statements.read(sql)
@@ -239,11 +238,11 @@ class Database:
             return result
 
     async def _take_outcome(self, write: Write, request: Request) -> Result:
-        """Return the result that a group has given the write, or raise its error."""
+        """Return the result that a group has set for the write, or raise its error."""
         assert write.outcome is not None
         request.attempt()
         if isinstance(write.outcome, errors.Refused):
-            await self._name_patch(write.outcome)
+            await self._raise_if_patched(write.outcome)
         if isinstance(write.outcome, errors.DbAccessorError):
             raise write.outcome
         request.answered()
@@ -253,8 +252,8 @@ class Database:
         self, write: Write, turn: Turn, request: Request, run: Callable[[Transaction], Awaitable[Result]]
     ) -> Result:
         """Commit the write in one round trip, or else `run` it in a transaction."""
-        with SharedWrite(write.call, self._route(False, write.deadline), self._order, turn, request) as shared:
-            if (result := await shared.commit()) is not None:
+        with SharedWrite(write.call, self._route(False, write.deadline), self._order, turn, request) as shared_write:
+            if (result := await shared_write.commit()) is not None:
                 return result
             result = await self._run(run, request, write.deadline, has_turn=True)
         self._order.window.narrow(_UNSHARED_SECONDS)
@@ -262,8 +261,8 @@ class Database:
 
     async def executemany(self, sql: str, many: Iterable[Parameters], *, deadline_seconds: float = 10) -> Result:
         """Run one statement once for each set of values, all in one transaction."""
-        kept = list(many)  # A retry needs them again.
-        return await self.run(lambda tx: tx.executemany(sql, kept), deadline_seconds=deadline_seconds)
+        parameter_sets = list(many)  # A retry iterates over them again.
+        return await self.run(lambda tx: tx.executemany(sql, parameter_sets), deadline_seconds=deadline_seconds)
 
     async def executescript(self, script: str, *, deadline_seconds: float = 10) -> None:
         """Run several statements in one transaction."""
@@ -278,9 +277,9 @@ class Database:
         return (await self.read(sql, params, deadline_seconds=deadline_seconds)).scalar()
 
     async def stream(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 300) -> AsyncIterator[Row]:
-        """Yield the rows of a query, however many they are. They wait in a temporary file until all have arrived.
+        """Yield the rows of a query of any size. They are buffered in a temporary file until all have arrived.
 
-        The deadline does not count the time in which you take the rows.
+        The time that you spend consuming the rows does not count towards the deadline.
         """
         deadline = self._writers.deadline(deadline_seconds)
         query = Query(sql, params)
@@ -307,7 +306,7 @@ class Database:
             for part in spool.read():
                 for values in part:
                     yield Row.of(columns, values)
-                await asyncio.sleep(0)  # The caller may never wait, and other tasks renew leases.
+                await asyncio.sleep(0)  # The caller may never await anything, and other tasks need to renew leases.
         finally:
             spool.clear()
 
@@ -319,17 +318,17 @@ class Database:
         consistency: Consistency = "linearizable",
         deadline_seconds: float = 10,
     ) -> Rows:
-        """Run one query on the leader, with retries. With `consistency="leader"`, the answer may be old."""
+        """Run one query on the leader, with retries. With `consistency="leader"`, the result may be stale."""
         deadline = self._writers.deadline(deadline_seconds)
 
-        async def answer(connection: Connection) -> Rows:
+        async def run_query(connection: Connection) -> Rows:
             if consistency == "leader":
                 rows = await connection.answer(query, deadline_seconds=retry.left(deadline))
             else:
-                said = await self._leader_check.run(connection, query, deadline, deadline_seconds)
-                if isinstance(said, errors.Refused):
-                    raise said
-                rows = said.returned
+                outcome = await self._leader_check.run(connection, query, deadline, deadline_seconds)
+                if isinstance(outcome, errors.Refused):
+                    raise outcome
+                rows = outcome.returned
             request.answered()
             if query.statement.changes_setting:
                 connection.close()
@@ -337,26 +336,26 @@ class Database:
 
         async def attempt() -> Rows:
             request.attempt()
-            return await self._readers.use(deadline, answer)
+            return await self._readers.use(deadline, run_query)
 
         with Request(self._measured) as request:
             query = Query(sql, params)
             try:
                 return await retry.Retries(deadline, self._is_closed).run(attempt)
             except errors.Refused as error:
-                await self._name_patch(error)
+                await self._raise_if_patched(error)
                 raise
 
-    async def _name_patch(self, error: errors.Refused) -> None:
-        """If a postponed schema patch has run by now, it may have caused `error`: raise a Refused that names it."""
+    async def _raise_if_patched(self, error: errors.Refused) -> None:
+        """Raise a Refused that names a deferred schema patch if it has since run, as it may have caused `error`."""
         if not self.waiting_patches or error.code != errors.ERROR:
             return
         number, name = next(iter(self.waiting_patches.items()))
         try:
-            ran = await self.read("SELECT 1 FROM schema_patch WHERE number = ? AND name = ?", (number, name))
+            applied = await self.read("SELECT 1 FROM schema_patch WHERE number = ? AND name = ?", (number, name))
         except errors.DbAccessorError:
             return
-        if ran.rows:
+        if applied.rows:
             raise errors.Refused(
                 f"{error}; schema patch {name} was applied after this program started: call create_database again and"
                 " use the new tables",
@@ -364,9 +363,9 @@ class Database:
             ) from error
 
     def watch(self, table: str, *, after: str | None = None, deadline_seconds: float = 60) -> Watch:
-        """Return the changes to a table from now on, or from behind the position `after`.
+        """Return an iterator over a table's changes, starting now or after the position `after`.
 
-        Waiting for a change has no deadline. `deadline_seconds` is how long the cluster may be without a leader.
+        Waiting for a change never times out. `deadline_seconds` limits how long the cluster may be without a leader.
         """
         return Watch(self, table, after, deadline_seconds)
 

@@ -1,4 +1,4 @@
-"""Asks voters on an event loop to confirm reads. `dbaccessor.client.core.leader_check` has the rules."""
+"""Confirms reads with other voters, on an event loop. The algorithm is in `dbaccessor.client.core.leader_check`."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ from dbaccessor.support import natural_order
 class AsyncLeaderCheck(LeaderCheck[Round]):
     """Asks voters to confirm reads.
 
-    All databases of a process share one AsyncLeaderCheck. So they share its connections to the voters, and one answer
-    of a voter can confirm reads of several databases.
+    All databases of a process share one AsyncLeaderCheck and its voter connections, so a single response from a voter
+    can confirm reads of several databases.
     """
 
     def __init__(self, connector: Connector, on_round: Callable[[str], None] = lambda _: None) -> None:
@@ -39,8 +39,8 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
         # The last confirmed leader ("" for none), and the voters at that time. Only used to choose the voters to ask.
         self._leader = ""
         self._voters: frozenset[str] = frozenset()
-        # A raft term in which `_leader` has led, and so a lower bound for its current term. 0 if none is known.
-        self._led = 0
+        # A Raft term in which `_leader` has led, which is a lower bound for its current term. 0 if none is known.
+        self._led_term = 0
         self.known = Known(None, "", 0, frozenset())
         # The connections to the other voters. A `Follower` asks a voter which leader it follows, and a `Voter` asks a
         # voter for its terms.
@@ -51,23 +51,23 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
         """Return a Round that polls the voters while a read runs, or None if the read must be confirmed afterwards."""
         self._check_identity()
         term = self.known.term_for(connection)
-        return self._round(term) if term else None
+        return self._make_round(term) if term else None
 
-    def _round(self, known: int) -> Round:
-        """Return a Round in which a voter confirms the read if it has seen no term after `known`, the leader's term."""
+    def _make_round(self, known_term: int) -> Round:
+        """Return a Round in which a voter confirms the read if it has seen no term after the leader's `known_term`."""
         leader = self._leader
-        own = self._connector.own_name
+        own_name = self._connector.own_name
         now = asyncio.get_running_loop().time()
 
         def judge(report: TermReport) -> bool:
-            if report.led > self._led and leader == self._leader and report.leader == dqlite_id_of(leader):
-                self._led = report.led  # For later reads. This read is still judged by `known`.
+            if report.led > self._led_term and leader == self._leader and report.leader == dqlite_id_of(leader):
+                self._led_term = report.led  # For later reads. This read is still checked against `known_term`.
                 self._publish()
-            return confirms(report, known)
+            return confirms(report, known_term)
 
         # This controller's own node comes first, because it needs no network. Voters that answered late come last.
-        order = sorted(self._term_servers.values(), key=lambda v: (v.late_until > now, v.name != own, v.name))
-        return Round(order, voters_needed(self._voters, leader), judge)
+        voters = sorted(self._term_servers.values(), key=lambda v: (v.late_until > now, v.name != own_name, v.name))
+        return Round(voters, voters_needed(self._voters, leader), judge)
 
     async def collect(self, round_: Round, voters: frozenset[str]) -> set[str]:
         if len(voters) >= MIN_VOTERS:
@@ -89,44 +89,44 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
             raise errors.NotReady(without_node_ids(f"{leader} lists no voters", "member"))
         needed = voters_needed(voters, leader)  # 0 if the leader is the only voter: only its own vote could depose it.
         problems: list[str] = []
-        asked: dict[asyncio.Task[str], str] = {}
+        pending: dict[asyncio.Task[str], str] = {}
         if needed:
             for name in voters - {leader}:
                 follower = self._followers.setdefault(name, Follower(name, self._connector))
-                asked[asyncio.create_task(follower.leader())] = name
+                pending[asyncio.create_task(follower.leader())] = name
         while needed > 0:
-            done, _ = await asyncio.wait(asked, timeout=retry.left(deadline), return_when=asyncio.FIRST_COMPLETED)
-            for each in done:
-                name = asked.pop(each)
-                named = "no leader (the request was cancelled)" if each.cancelled() else each.result()
-                if named == leader:
+            finished, _ = await asyncio.wait(pending, timeout=retry.left(deadline), return_when=asyncio.FIRST_COMPLETED)
+            for task in finished:
+                name = pending.pop(task)
+                reported_leader = "no leader (the request was cancelled)" if task.cancelled() else task.result()
+                if reported_leader == leader:
                     needed -= 1
                 else:
-                    problems.append(f"{name} follows {named}")
-            if not done or len(asked) < needed:
-                problem = "; ".join(natural_order.sort(problems)) if done else "too few voters responded in time"
+                    problems.append(f"{name} follows {reported_leader}")
+            if not finished or len(pending) < needed:
+                problem = "; ".join(natural_order.sort(problems)) if finished else "too few voters responded in time"
                 raise errors.NotReady(
                     without_node_ids(f"{leader} could not be confirmed as the leader: {problem}", "member")
                 )
         if connection.dialled_as != self._connector.identity:
             raise errors.NotReady("the cluster's epoch changed during the read")
         self._remember(leader, voters)
-        if not self._led and len(voters) >= MIN_VOTERS:
-            self._round(0).begin()  # This confirms nothing, but it finds the leader's term for the next read.
+        if not self._led_term and len(voters) >= MIN_VOTERS:
+            self._make_round(0).begin()  # This confirms nothing, but it finds the leader's term for the next read.
 
     def close(self) -> None:
-        """Close the connections to the voters, also those of the connector. Confirmations that have not ended fail."""
+        """Close the voter connections, including the connector's. Confirmations in progress fail."""
         self._keep_only(frozenset())
         self._connector.hang_up()
         self._leader = ""
-        self._led = 0
+        self._led_term = 0
         self._publish()
 
     def now(self) -> float:
         return asyncio.get_running_loop().time()
 
     def _publish(self) -> None:
-        self.known = Known(self._identity, self._leader, self._led, self._voters)
+        self.known = Known(self._identity, self._leader, self._led_term, self._voters)
 
     def _check_identity(self) -> object:
         """Return `Connector.identity`. If it has changed (a new epoch), forget the leader and close connections."""
@@ -140,7 +140,7 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
         if (leader, voters) == (self._leader, self._voters):
             return
         if leader != self._leader:
-            self._led = 0
+            self._led_term = 0
         self._leader = leader
         self._voters = voters
         self._publish()
@@ -150,6 +150,6 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
             self._term_servers[name] = Voter(name, self._connector)
 
     def _keep_only(self, names: frozenset[str]) -> None:
-        for known in (self._followers, self._term_servers):
-            for gone in known.keys() - names:
-                known.pop(gone).close()
+        for clients in (self._followers, self._term_servers):
+            for name in clients.keys() - names:
+                clients.pop(name).close()

@@ -1,8 +1,7 @@
-"""Creates, lists and deletes databases: each has a row in `namespace_list` of the controller database.
+"""Creates, lists and deletes databases. Each has a row in the controller database's `namespace_list` table.
 
-Each row has a random id, the *incarnation*, and the database contains a copy of this id. If the two ids differ, the
-content is left from a deleted database with the same name, and `create` deletes this content
-(docs/contribute/decisions.md).
+Each row has a random id, the *incarnation*, which is also stored in the database itself. If the two differ, the content
+was left behind by a deleted database of the same name, and `create` deletes it (docs/contribute/decisions.md).
 """
 
 from __future__ import annotations
@@ -38,13 +37,13 @@ CONTROLLER: Final = "controller"
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 CREATE_FENCE: Final = f"CREATE TABLE IF NOT EXISTS {FENCE} (incarnation TEXT NOT NULL PRIMARY KEY)"
 
-# Maps each given database that exists to its `complete` column (see `Databases._complete`), or to "" if it needs a
+# Maps each given database that exists to its `complete` column (see `Databases._hash_patches`), or to "" if it needs a
 # newer program. The result is a single JSON row, because Dqlite would split many rows over several responses.
-_LISTED: Final = (
+_LOOKUP_SQL: Final = (
     "SELECT json_group_object(namespace, iif(needs <= ?, complete, '')) FROM namespace_list"
     " WHERE namespace IN (SELECT value FROM json_each(?))"
 )
-# What `complete` holds in a new row. It proves that content of another incarnation is left from a deleted database.
+# The value of `complete` in a new row. It proves that content with another incarnation belongs to a deleted database.
 _CREATING: Final = "creating"
 
 _T = TypeVar("_T")
@@ -73,11 +72,11 @@ class Databases:
         self._budget = ConnectionBudget(lambda: connector.known_controllers)
         self._handles: dict[str, Database] = {}
         self._unlisted: dict[str, Database] = {}
-        # A lock for each database that is being created or deleted, as long as a caller holds or awaits the lock.
-        self._changing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        # One lock per database that is being created or deleted. It exists while a caller holds or awaits it.
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         # The names that the next query looks up in `namespace_list`, each with the latest deadline of its callers.
-        self._wanted: dict[str, float] = {}
-        self._listed = SharedQuery(self._find_wanted)
+        self._pending_lookups: dict[str, float] = {}
+        self._lookup_query = SharedQuery(self._run_lookups)
 
     def database(self, name: str) -> Database:
         """Return this process's handle to a database. If there is no such database, its methods raise NoDatabase."""
@@ -109,8 +108,8 @@ class Databases:
 
     async def names(self, *, deadline_seconds: float = 10) -> tuple[str, ...]:
         """Return the names of all databases, the controller's own first."""
-        asked = "SELECT namespace FROM namespace_list ORDER BY namespace"
-        rows = await self.unlisted(CONTROLLER).read(asked, deadline_seconds=deadline_seconds)
+        sql = "SELECT namespace FROM namespace_list ORDER BY namespace"
+        rows = await self.unlisted(CONTROLLER).read(sql, deadline_seconds=deadline_seconds)
         return (CONTROLLER, *(str(row[0]) for row in rows.rows))
 
     async def create(
@@ -123,14 +122,14 @@ class Databases:
     ) -> tuple[Patch, ...]:
         """Create the database if necessary, and apply the missing patches. Idempotent; call this at every start.
 
-        Return the patches that wait until all controllers report a newer version. Call again later to apply them.
-        `provided` is called in the transaction that creates the row in the controller database. If it raises an error,
-        no database is created. Raises ValueError unless the patches are numbered 1, 2, 3 and so on.
+        Return the patches that are deferred until all controllers report a newer version. Call again later to apply
+        them. `provided` is called in the transaction that inserts the row into the controller database, and if it
+        raises, no database is created. Raises ValueError unless the patches are numbered consecutively from 1.
         """
         check_name(name)
         schema.check_numbers(patches)
         deadline = asyncio.get_running_loop().time() + deadline_seconds
-        fresh = secrets.token_hex(8)
+        new_incarnation = secrets.token_hex(8)
 
         async def insert(tx: Transaction) -> tuple[str, int]:
             if provided is not None:
@@ -138,85 +137,86 @@ class Databases:
             await tx.execute(
                 "INSERT INTO namespace_list (namespace, incarnation, complete) VALUES (?, ?, ?)"
                 " ON CONFLICT (namespace) DO NOTHING",
-                (name, fresh, _CREATING),
+                (name, new_incarnation, _CREATING),
             )
-            asked = "SELECT incarnation, needs FROM namespace_list WHERE namespace = ?"
-            own, needed = (await tx.query(asked, (name,))).one()
-            if needed > self._version:
-                raise schema.too_old(needed, self._version)
+            select_sql = "SELECT incarnation, needs FROM namespace_list WHERE namespace = ?"
+            row_incarnation, required_version = (await tx.query(select_sql, (name,))).one()
+            if required_version > self._version:
+                raise schema.too_old(required_version, self._version)
             # Any controller may have the database open, so the lowest version among them decides which patches can run.
-            lowest = (await tx.query("SELECT coalesce(min(application), 0) FROM controller_node")).scalar()
-            needs = max((p.needs for p in patches if p.needs <= lowest), default=0)
-            raised = "UPDATE namespace_list SET needs = ? WHERE namespace = ? AND needs < ?"
-            await tx.execute(raised, (needs, name, needs))
-            return own, lowest
+            lowest_version = (await tx.query("SELECT coalesce(min(application), 0) FROM controller_node")).scalar()
+            needs = max((p.needs for p in patches if p.needs <= lowest_version), default=0)
+            update_sql = "UPDATE namespace_list SET needs = ? WHERE namespace = ? AND needs < ?"
+            await tx.execute(update_sql, (needs, name, needs))
+            return row_incarnation, lowest_version
 
-        async with self._alone(name, deadline):
-            complete = self._complete(patches)
-            if await self._look_up(name, deadline) == complete:
+        async with self._lock_database(name, deadline):
+            patches_hash = self._hash_patches(patches)
+            if await self._look_up(name, deadline) == patches_hash:
                 return ()
-            incarnation, lowest = await _idempotent(self.unlisted(CONTROLLER), insert, deadline)
-            waiting = await self._build(name, incarnation, patches, lowest, deadline)
-            if not waiting:
+            incarnation, lowest_version = await _run_idempotent(self.unlisted(CONTROLLER), insert, deadline)
+            deferred = await self._build(name, incarnation, patches, lowest_version, deadline)
+            if not deferred:
                 # Record that all patches have run, so that `create` on other controllers can return early.
-                record = "UPDATE namespace_list SET complete = ? WHERE namespace = ? AND incarnation = ?"
+                record_sql = "UPDATE namespace_list SET complete = ? WHERE namespace = ? AND incarnation = ?"
                 with contextlib.suppress(errors.DbAccessorError):
                     await self.unlisted(CONTROLLER).run(
-                        lambda tx: tx.execute(record, (complete, name, incarnation)),
+                        lambda tx: tx.execute(record_sql, (patches_hash, name, incarnation)),
                         deadline_seconds=retry.left(deadline),
                     )
             self._close_unlisted(name)
-        for patch in waiting:
+        for patch in deferred:
             log.info("%s: %s is deferred until all controllers run version %d", name, patch.name, patch.needs)
-        return waiting
+        return deferred
 
     async def finish_creation(self, name: str, *, deadline_seconds: float = 30) -> None:
-        """Give a listed database the tables that an interrupted `create` has left out. Applies no patches.
+        """Create the tables that an interrupted `create` left out of a listed database. Applies no patches.
 
-        Version 0.4.0 let programs write to such a database. So content is deleted only if a later version made the row.
+        Version 0.4.0 let programs write to such a database, so its content is deleted only if a later version created
+        the row.
         """
         deadline = asyncio.get_running_loop().time() + deadline_seconds
-        asked = "SELECT incarnation, complete FROM namespace_list WHERE namespace = ?"
-        async with self._alone(name, deadline):
-            listed = await self.unlisted(CONTROLLER).read(asked, (name,), deadline_seconds=retry.left(deadline))
-            if not listed.rows:
+        sql = "SELECT incarnation, complete FROM namespace_list WHERE namespace = ?"
+        async with self._lock_database(name, deadline):
+            rows = await self.unlisted(CONTROLLER).read(sql, (name,), deadline_seconds=retry.left(deadline))
+            if not rows.rows:
                 raise errors.NotReady(f"{name} was deleted concurrently")
-            incarnation, complete = listed.one()
+            incarnation, complete = rows.one()
             try:
-                found = await self._stored_incarnation(name, deadline)
-                if not found or (found != incarnation and complete == _CREATING):
+                stored_id = await self._stored_incarnation(name, deadline)
+                if not stored_id or (stored_id != incarnation and complete == _CREATING):
                     await self._build(name, incarnation, (), 0, deadline)
             finally:
                 self._close_unlisted(name)
 
     async def _build(
-        self, name: str, incarnation: str, patches: Sequence[Patch], lowest: int, deadline: float
+        self, name: str, incarnation: str, patches: Sequence[Patch], lowest_version: int, deadline: float
     ) -> tuple[Patch, ...]:
-        """Clear what a deleted database of this name left, and apply the patches. Return those that must wait."""
+        """Clear content left by a deleted database of this name, and apply the patches. Return the deferred ones."""
         database = self.unlisted(name)
         while True:
-            found, done = await database.run(_inspect, read_only=True, deadline_seconds=retry.left(deadline))
-            if found not in ("", incarnation):
-                if await self._incarnation(name, deadline) != incarnation:
+            stored_id, applied = await database.run(_inspect, read_only=True, deadline_seconds=retry.left(deadline))
+            if stored_id not in ("", incarnation):
+                if await self._listed_incarnation(name, deadline) != incarnation:
                     raise errors.NotReady(f"{name} was deleted and recreated concurrently")
-                await self._clear(name, found, deadline)
+                await self._clear(name, stored_id, deadline)
                 continue
-            part, foreign_keys = next(schema.parts(patches, done))
+            part, foreign_keys = next(schema.parts(patches, applied))
 
             async def build(
-                tx: Transaction, found: str = found, part: Sequence[Patch] = part
+                tx: Transaction, stored_id: str = stored_id, part: Sequence[Patch] = part
             ) -> tuple[Patch, ...] | None:
-                if await _fence(tx) not in (found, incarnation):
-                    return None  # Another caller has changed the incarnation: look again.
+                if await _read_incarnation(tx) not in (stored_id, incarnation):
+                    return None  # Another caller has changed the incarnation, so check again.
                 await tx.execute(CREATE_FENCE)
                 await tx.execute(f"INSERT INTO {FENCE} VALUES (?) ON CONFLICT DO NOTHING", (incarnation,))
-                return await schema.apply(tx, part, own_version=self._version, lowest_version=lowest)
+                return await schema.apply(tx, part, own_version=self._version, lowest_version=lowest_version)
 
-            waiting = await _idempotent(database, build, deadline, foreign_keys=foreign_keys)
-            if waiting or (waiting is not None and len(part) == len(patches)):
-                return (*waiting, *patches[len(part) :])
+            deferred = await _run_idempotent(database, build, deadline, foreign_keys=foreign_keys)
+            if deferred or (deferred is not None and len(part) == len(patches)):
+                return (*deferred, *patches[len(part) :])
 
-    def _complete(self, patches: Sequence[Patch]) -> str:
+    def _hash_patches(self, patches: Sequence[Patch]) -> str:
         """Return the hash that `namespace_list.complete` holds once all these patches have run in a database.
 
         The hash includes the epoch, so that a restore, which begins a new epoch, invalidates it. This is necessary
@@ -225,73 +225,73 @@ class Databases:
         return hashlib.sha256("\n".join([str(self._epoch()), *(p.digest for p in patches)]).encode()).hexdigest()
 
     async def delete(self, name: str, *, deadline_seconds: float = 30) -> None:
-        """Delete the database: its row, then its content, then its pages. Idempotent. Raises Refused for "controller".
+        """Delete the database's row, content and pages, in that order. Idempotent. Raises Refused for "controller".
 
         If this process is killed or the deadline passes, the next call completes the deletion.
         """
         check_name(name)
         deadline = asyncio.get_running_loop().time() + deadline_seconds
-        async with self._alone(name, deadline):
-            if incarnation := await self._incarnation(name, deadline):
-                stored = await self._mark_content(name, incarnation, deadline)
-                remove = "DELETE FROM namespace_list WHERE namespace = ? AND incarnation = ?"
+        async with self._lock_database(name, deadline):
+            if incarnation := await self._listed_incarnation(name, deadline):
+                stored_id = await self._mark_content(name, incarnation, deadline)
+                delete_sql = "DELETE FROM namespace_list WHERE namespace = ? AND incarnation = ?"
                 row = (name, incarnation)
-                await _idempotent(self.unlisted(CONTROLLER), lambda tx: tx.execute(remove, row), deadline)
-                for each in dict.fromkeys((stored, incarnation)):
-                    await self._clear(name, each, deadline)
-            elif left := await self._left_behind(name, deadline):
-                await self._clear(name, left, deadline)
+                await _run_idempotent(self.unlisted(CONTROLLER), lambda tx: tx.execute(delete_sql, row), deadline)
+                for content_id in dict.fromkeys((stored_id, incarnation)):
+                    await self._clear(name, content_id, deadline)
+            elif orphan_id := await self._orphaned_incarnation(name, deadline):
+                await self._clear(name, orphan_id, deadline)
             self.forget(name)
             await self._free_pages(name, deadline)
 
     async def _free_pages(self, name: str, deadline: float) -> None:
         if not await shrinking.shrink(self.connector, name, deadline_seconds=retry.left(deadline) / 2):
-            await _idempotent(self.unlisted(CONTROLLER), lambda tx: shrinking.postpone(tx, name), deadline)
+            await _run_idempotent(self.unlisted(CONTROLLER), lambda tx: shrinking.postpone(tx, name), deadline)
 
     async def _mark_content(self, name: str, incarnation: str, deadline: float) -> str:
-        """Return the incarnation of the content that is to be deleted together with the row of `incarnation`.
+        """Return the incarnation of the content to delete along with the row for `incarnation`.
 
-        After an interrupted creation, the content has an earlier incarnation, or none. In the second case it gets the
-        row's, because content without an incarnation would be kept by the next `create`.
+        After an interrupted creation, the content has either an earlier incarnation or none. If it has none, it is
+        given the row's, because the next `create` would keep content that has no incarnation.
         """
 
         async def mark(tx: Transaction) -> None:
-            if not await _fence(tx):
+            if not await _read_incarnation(tx):
                 await tx.execute(CREATE_FENCE)
                 await tx.execute(f"INSERT INTO {FENCE} VALUES (?)", (incarnation,))
 
-        found = await self._stored_incarnation(name, deadline)
+        stored_id = await self._stored_incarnation(name, deadline)
         # If the row has changed since, the content may belong to a database that another caller has created.
-        if found == incarnation or await self._incarnation(name, deadline) != incarnation:
+        if stored_id == incarnation or await self._listed_incarnation(name, deadline) != incarnation:
             return incarnation
-        if not found:
-            await _idempotent(self.unlisted(name), mark, deadline)
-        return found or incarnation
+        if not stored_id:
+            await _run_idempotent(self.unlisted(name), mark, deadline)
+        return stored_id or incarnation
 
     async def _stored_incarnation(self, name: str, deadline: float) -> str:
-        return await self.unlisted(name).run(_fence, read_only=True, deadline_seconds=retry.left(deadline))
+        return await self.unlisted(name).run(_read_incarnation, read_only=True, deadline_seconds=retry.left(deadline))
 
-    async def _left_behind(self, name: str, deadline: float) -> str:
+    async def _orphaned_incarnation(self, name: str, deadline: float) -> str:
         """Return the incarnation of a database that has content but no row in `namespace_list`, or else "".
 
         `create` writes the row before the content. So if content has no row, a deletion was interrupted.
         """
-        found = await self._stored_incarnation(name, deadline)
-        return found if found and await self._incarnation(name, deadline) is None else ""
+        stored_id = await self._stored_incarnation(name, deadline)
+        return stored_id if stored_id and await self._listed_incarnation(name, deadline) is None else ""
 
     async def _clear(self, name: str, incarnation: str, deadline: float) -> None:
         """Delete the content of the database if the content still belongs to this incarnation."""
 
         async def clear(tx: Transaction) -> None:
-            if await _fence(tx) == incarnation:
+            if await _read_incarnation(tx) == incarnation:
                 await schema.empty(tx)
 
-        await _idempotent(self.unlisted(name), clear, deadline, foreign_keys=False)
+        await _run_idempotent(self.unlisted(name), clear, deadline, foreign_keys=False)
 
-    async def _incarnation(self, name: str, deadline: float) -> str | None:
-        asked = "SELECT incarnation FROM namespace_list WHERE namespace = ?"
-        found = await self.unlisted(CONTROLLER).read(asked, (name,), deadline_seconds=retry.left(deadline))
-        return str(found.rows[0][0]) if found.rows else None
+    async def _listed_incarnation(self, name: str, deadline: float) -> str | None:
+        sql = "SELECT incarnation FROM namespace_list WHERE namespace = ?"
+        result = await self.unlisted(CONTROLLER).read(sql, (name,), deadline_seconds=retry.left(deadline))
+        return str(result.rows[0][0]) if result.rows else None
 
     def forget(self, name: str) -> None:
         """Close the handles to a database that was deleted, here or on another controller, and drop its metrics."""
@@ -318,27 +318,27 @@ class Databases:
     async def _look_up(self, name: str, deadline: float) -> str | None:
         """Return the hash of the patches that have run in the database: "" if unknown, None if there is no database.
 
-        After a change of leader, hundreds of databases need new connections at once. So they share one query.
+        After a leader change, hundreds of databases need new connections at the same time, so they share one query.
         """
-        self._wanted[name] = max(deadline, self._wanted.get(name, deadline))
+        self._pending_lookups[name] = max(deadline, self._pending_lookups.get(name, deadline))
         async with retry.in_time(
             deadline, f"timed out waiting for a leader to confirm the existence of database {name!r}"
         ):
-            return (await self._listed.answer()).get(name)
+            return (await self._lookup_query.answer()).get(name)
 
-    async def _find_wanted(self) -> dict[str, str]:
-        """Look up all names in `_wanted` with one query. Return the hash of each existing database's patches."""
-        wanted = self._wanted
-        self._wanted = {}
-        asked = (self._version, json.dumps(list(wanted)))
-        left = retry.left(max(wanted.values()))
-        found = await self.unlisted(CONTROLLER).read(_LISTED, asked, deadline_seconds=left)
-        return cast("dict[str, str]", json.loads(str(found.rows[0][0])))
+    async def _run_lookups(self) -> dict[str, str]:
+        """Look up all pending names with one query. Return the hash of each existing database's patches."""
+        deadlines = self._pending_lookups
+        self._pending_lookups = {}
+        params = (self._version, json.dumps(list(deadlines)))
+        seconds_left = retry.left(max(deadlines.values()))
+        result = await self.unlisted(CONTROLLER).read(_LOOKUP_SQL, params, deadline_seconds=seconds_left)
+        return cast("dict[str, str]", json.loads(str(result.rows[0][0])))
 
     @contextlib.asynccontextmanager
-    async def _alone(self, name: str, deadline: float) -> AsyncIterator[None]:
+    async def _lock_database(self, name: str, deadline: float) -> AsyncIterator[None]:
         """Let one caller at a time create or delete this database, because each call closes the shared handle."""
-        lock = self._changing.setdefault(name, asyncio.Lock())
+        lock = self._locks.setdefault(name, asyncio.Lock())
         async with retry.in_time(deadline, f"another call that is creating or deleting {name} did not finish in time"):
             await lock.acquire()
         try:
@@ -357,24 +357,24 @@ def check_name(name: str) -> None:
         )
 
 
-async def _fence(tx: Transaction) -> str:
+async def _read_incarnation(tx: Transaction) -> str:
     """Return the incarnation (the random id from `create`) stored in this database, or "" if it has none."""
-    known = await schema.definition(tx, FENCE)
-    if known is not None and not internal_tables.is_own(known):
+    definition = await schema.definition(tx, FENCE)
+    if definition is not None and not internal_tables.is_own(definition):
         raise internal_tables.taken(FENCE)
-    rows = (await tx.query(f"SELECT incarnation FROM {FENCE}")).rows if known else ()
+    rows = (await tx.query(f"SELECT incarnation FROM {FENCE}")).rows if definition else ()
     return str(rows[0][0]) if rows else ""
 
 
 async def _inspect(tx: Transaction) -> tuple[str, frozenset[int]]:
     """Return the incarnation id stored in this database, and the numbers of the patches that have run."""
-    incarnation = await _fence(tx)
-    is_known = internal_tables.is_own(await schema.definition(tx, "schema_patch"))
-    rows = (await tx.query("SELECT number FROM schema_patch")).rows if is_known else ()
+    incarnation = await _read_incarnation(tx)
+    has_ledger = internal_tables.is_own(await schema.definition(tx, "schema_patch"))
+    rows = (await tx.query("SELECT number FROM schema_patch")).rows if has_ledger else ()
     return incarnation, frozenset(row[0] for row in rows)
 
 
-async def _idempotent(
+async def _run_idempotent(
     database: Database, fn: Callable[[Transaction], Awaitable[_T]], deadline: float, *, foreign_keys: bool = True
 ) -> _T:
     """Run `fn` in a transaction as `Database.run` does, but retry after Indefinite too. `fn` must be idempotent."""

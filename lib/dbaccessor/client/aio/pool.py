@@ -1,14 +1,14 @@
-"""Keeps connections to one database on the leader, and lends each to one user at a time.
+"""Pools connections to one database on the leader, and lends each to one caller at a time.
 
-The number of connections is limited, and so is the number of callers that wait for one. If this queue is full, the
-database is probably stuck, and not only slow. So the next caller gets Overloaded at once.
+Both the number of connections and the number of waiting callers are limited. If the queue is full, the database is
+probably stuck rather than slow, so the next caller gets Overloaded immediately.
 
-A `ConnectionBudget` limits the connections that the pools of one process have together.
-A connection serves only one database, and the leader accepts only 384 clients (`dbaccessor.member.proxy.proxy`). If
-hundreds of databases are used within a few seconds, their idle connections would take all these places. And if they all
-dialled at once, most of their TLS handshakes would end after the timeout.
+A `ConnectionBudget` limits the total number of connections in a process's pools. A connection serves only one database,
+and the leader accepts only 384 clients (`dbaccessor.member.proxy.proxy`). If hundreds of databases were used within a
+few seconds, their idle connections would take all of those slots, and if they all dialled concurrently, most of their
+TLS handshakes would time out.
 
-The databases `controller` and `leases` are not in this budget, so their connections never wait for other databases.
+The `controller` and `leases` databases are exempt from the budget, so they never wait for other databases.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ from dbaccessor.network import local_writers
 
 MAX_WAITING = 256
 DIALS_AT_ONCE = 8
-# The controllers that do not lead share this many idle connections. The leader's other places are for those in use.
+# The followers share this many idle connections. The leader's remaining slots are for connections in use.
 MAX_IDLE = 256
 
 # Close a connection that has been idle for this long. If its node has died meanwhile, a request on it would hang
 # instead of going to the new leader. Also, a leader accepts only a limited number of connections.
 IDLE_SECONDS = 5.0
 
-# If a node does not answer a request, the pool asks other controllers again and again whether this node still leads.
-# These are the pause between two requests, and the time limit for one.
+# While a request is unanswered, the pool polls the other controllers to find out whether the node is still the leader.
+# These are the polling interval and the timeout for each poll.
 _ASK_PAUSE_SECONDS = 0.1
 _ASK_SECONDS = 0.5
-# A statement may run for minutes. But its node must keep saying that it leads, or it is frozen or cut off.
+# A statement may run for minutes, but if its node is not reported as leader for this long, it is frozen or partitioned.
 _LEADERLESS_SECONDS = 10.0
 
 _T = TypeVar("_T")
@@ -47,14 +47,14 @@ Gate = Callable[[float], Awaitable[None]]
 
 
 def is_lost(other_leader: str, unconfirmed_seconds: float) -> bool:
-    """Return whether to give up on a node that does not answer, and was last reported as the leader so long ago."""
+    """Return whether to abandon an unresponsive node that was last reported as leader `unconfirmed_seconds` ago."""
     return bool(other_leader) or unconfirmed_seconds > _LEADERLESS_SECONDS
 
 
 class ConnectionBudget:
-    """The common limits on dials and idle connections.
+    """Limits the concurrent dials and idle connections of several pools.
 
-    Shared by the pools of all databases that can be deleted. `controllers` returns how many the cluster has.
+    Shared by the pools of all databases that can be deleted. `controllers` returns the number of controllers.
     """
 
     def __init__(self, controllers: Callable[[], int] = lambda: 1) -> None:
@@ -64,7 +64,7 @@ class ConnectionBudget:
         self._idle: dict[Connection, Callable[[], None]] = {}
 
     async def dial(self, connector: Connector, deadline: float, *, is_extra: bool = False) -> Connection:
-        """Return a new connection to the leader, once few others are dialling. Raises NotReady."""
+        """Wait for a dial slot, and return a new connection to the leader. Raises NotReady."""
         async with retry.in_time(
             deadline, "no leader could be reached in time: other databases are also waiting for one"
         ):
@@ -91,8 +91,8 @@ class ConnectionBudget:
 class Pool:
     """Keeps at most `size` connections to the database `name`. `what` is a noun for error messages, such as "reads".
 
-    The pools that share a `budget` also have common limits. If the users never write, set `read_only`: the node then
-    interrupts a query whose user has given up.
+    Pools that share a `budget` have combined limits. If the callers never write, set `read_only`, so that the node
+    interrupts a query that its caller has abandoned.
     """
 
     def __init__(
@@ -110,13 +110,13 @@ class Pool:
         self._budget = budget or ConnectionBudget()
         self._gate = gate
         self._name = name
-        self._what = what
+        self._noun = what
         self._read_only = read_only
         self._slots = asyncio.Semaphore(size)
         self._waiting = 0
         self._idle: list[tuple[Connection, float]] = []  # Each with the time when it became idle, oldest first.
-        self._ageing: asyncio.TimerHandle | None = None
-        self._suspicions: dict[Connection, asyncio.Task[None]] = {}
+        self._idle_timer: asyncio.TimerHandle | None = None
+        self._monitors: dict[Connection, asyncio.Task[None]] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
         self.closed = False
         self.measured = instruments.Namespace()  # Metrics that are not exported. `Database.measure` replaces them.
@@ -124,7 +124,7 @@ class Pool:
     def deadline(self, seconds: float) -> float:
         """Return the event loop's time `seconds` from now.
 
-        Raises Refused if the pool belongs to another event loop, because waiting for a connection would never end.
+        Raises Refused if the pool belongs to another event loop, because waiting for a connection would then hang.
         """
         loop = asyncio.get_running_loop()
         if self._loop is not loop:
@@ -142,11 +142,11 @@ class Pool:
             await self._slots.acquire()
             return
         if self._waiting >= MAX_WAITING:
-            raise errors.Overloaded(f"{self._waiting} {self._what} are already waiting for {self._name}")
+            raise errors.Overloaded(f"{self._waiting} {self._noun} are already waiting for {self._name}")
         self._waiting += 1
         self.measured.queue += 1
         try:
-            async with retry.in_time(deadline, f"other {self._what} on {self._name} did not finish in time"):
+            async with retry.in_time(deadline, f"other {self._noun} on {self._name} did not finish in time"):
                 await self._slots.acquire()
         finally:
             self._waiting -= 1
@@ -158,16 +158,16 @@ class Pool:
     async def acquire(self, deadline: float, *, is_extra: bool = False) -> Connection:
         """Return an idle connection, or a new one with the database open. Raises NotReady or NotLeader."""
         while self._idle:
-            connection, since = self._idle.pop()
+            connection, idle_since = self._idle.pop()
             self._budget.remove_idle(connection)
-            fresh = asyncio.get_running_loop().time() - since <= IDLE_SECONDS
-            ours = connection.dialled_as == self._connector.identity
-            if fresh and connection.usable and ours and connection.name not in self._connector.silent_nodes:
+            is_fresh = asyncio.get_running_loop().time() - idle_since <= IDLE_SECONDS
+            is_ours = connection.dialled_as == self._connector.identity
+            if is_fresh and connection.usable and is_ours and connection.name not in self._connector.silent_nodes:
                 return connection
-            if fresh:
+            if is_fresh:
                 self.drop(connection)
             else:
-                connection.close()  # Only idle for too long, not broken: `drop` would count it in the metrics.
+                connection.close()  # It has expired but is not broken, and `drop` would count it in the metrics.
         if self.closed:
             raise errors.NotReady(
                 f"this handle to {self._name} is closed because its node stopped or the database was deleted: get a new"
@@ -176,7 +176,7 @@ class Pool:
         if self._gate is not None:
             await self._gate(deadline)
         connection = await self._budget.dial(self._connector, deadline, is_extra=is_extra)
-        connection.on_slow = lambda: self._suspect(connection)
+        connection.on_slow = lambda: self._start_monitor(connection)
         await connection.prepare(self._name, writes=not self._read_only, deadline_seconds=retry.left(deadline))
         self._connector.silent_nodes.discard(connection.name)
         self.measured.connections += 1
@@ -193,8 +193,8 @@ class Pool:
         else:
             self._idle.append((connection, loop.time()))
             self._budget.add_idle(connection, self._close_oldest)
-            if self._ageing is None:
-                self._ageing = loop.call_later(IDLE_SECONDS, self._close_old)
+            if self._idle_timer is None:
+                self._idle_timer = loop.call_later(IDLE_SECONDS, self._close_expired)
 
     async def use(self, deadline: float, action: Callable[[Connection], Awaitable[_T]]) -> _T:
         """Return the result of `action` on a connection. After any error except Refused, close the connection."""
@@ -218,13 +218,13 @@ class Pool:
         self.measured.replaced += 1
 
     def close(self) -> None:
-        """Close the idle connections. The others are closed when their users give them back."""
+        """Close the idle connections. Connections in use are closed when they are released."""
         self.closed = True
-        if self._ageing is not None:
-            self._ageing.cancel()
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
         while self._idle:
             self._close_oldest()
-        for task in self._suspicions.values():
+        for task in self._monitors.values():
             task.cancel()
 
     def _close_oldest(self) -> None:
@@ -232,45 +232,44 @@ class Pool:
         self._budget.remove_idle(connection)
         connection.close()
 
-    def _close_old(self) -> None:
+    def _close_expired(self) -> None:
         loop = asyncio.get_running_loop()
-        self._ageing = None
+        self._idle_timer = None
         while self._idle and (due := self._idle[0][1] + IDLE_SECONDS) <= loop.time():
             self._close_oldest()
         if self._idle:
-            self._ageing = loop.call_at(due, self._close_old)
+            self._idle_timer = loop.call_at(due, self._close_expired)
 
-    def _suspect(self, connection: Connection) -> None:
-        # Watch each connection with one task at most. On a slow disk every answer gets here, and tasks would pile up.
-        if connection not in self._suspicions:
-            task = asyncio.get_running_loop().create_task(self._follow_slow_request(connection))
-            self._suspicions[connection] = task
-            task.add_done_callback(lambda _: self._suspicions.pop(connection))
+    def _start_monitor(self, connection: Connection) -> None:
+        # Use at most one task per connection. With a slow disk every request ends up here, and tasks would pile up.
+        if connection not in self._monitors:
+            task = asyncio.get_running_loop().create_task(self._monitor_slow_request(connection))
+            self._monitors[connection] = task
+            task.add_done_callback(lambda _: self._monitors.pop(connection))
 
-    async def _follow_slow_request(self, connection: Connection) -> None:
+    async def _monitor_slow_request(self, connection: Connection) -> None:
         if self._read_only:
             with local_writers.delaying_stop(self._connector.own_name):
-                await self._end_if_deposed(connection)
+                await self._close_if_deposed(connection)
         else:
-            await self._end_if_deposed(connection)
+            await self._close_if_deposed(connection)
 
-    async def _end_if_deposed(self, connection: Connection) -> None:
-        """Watch a connection whose node does not answer, and close it as soon as another node leads.
+    async def _close_if_deposed(self, connection: Connection) -> None:
+        """Monitor a connection whose node is not responding, and close it as soon as another node is the leader.
 
-        The node may be frozen or cut off. A leader that is only busy keeps its connection.
+        The node may be frozen or partitioned. A leader that is merely busy keeps its connection.
 
-        When the connection closes, the waiting caller at once gets the error that it would get at its deadline. From
-        then on, the pools do not use their idle connections to this node: it would not answer on these connections
-        either.
+        When the connection closes, the waiting caller immediately gets the error that it would have got at its
+        deadline. The pools also stop using their idle connections to this node, which would be just as unresponsive.
         """
         loop = asyncio.get_running_loop()
         led_at = loop.time()
         while connection.waiting:
-            leads = await self._connector.leader_name(deadline=loop.time() + _ASK_SECONDS)
-            if leads == connection.name:
+            leader = await self._connector.leader_name(deadline=loop.time() + _ASK_SECONDS)
+            if leader == connection.name:
                 led_at = loop.time()
                 connection.led_at = max(connection.led_at, led_at - self._connector.report_lag_seconds)
-            elif is_lost(leads, loop.time() - led_at):
+            elif is_lost(leader, loop.time() - led_at):
                 self._connector.silent_nodes.add(connection.name)
                 connection.close()
                 return

@@ -1,8 +1,8 @@
-"""Applies numbered schema patches: files named NNNN-what.sql, in order, each recorded in the transaction that runs it.
+"""Applies numbered schema patches (NNNN-description.sql) in order, recording each in the transaction that runs it.
 
-A patch runs once, perhaps while controllers of two versions run side by side. If the previous version would fail on the
-patched tables, the first line of the patch must be `-- needs version N`. This patch and all later ones then wait until
-every controller has reported version N (docs/reference/schema-patches.md).
+A patch runs once, possibly while the controllers are on two different versions. If the previous version would fail on
+the patched tables, the first line of the patch must be `-- needs version N`. That patch and all later ones are then
+deferred until every controller has reported version N (docs/reference/schema-patches.md).
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from dbaccessor.sql.tokens import quoted as quoted
 from dbaccessor.support.text import reader
 
 _FILE: Final = re.compile(r"(\d{4})-[\w-]+\.sql", re.IGNORECASE)
-# Some editors append .txt. Such a file is refused, so that no patch is left out in silence.
-_MEANT_AS_PATCH: Final = re.compile(r"[^.].*\.sql(\.txt)?", re.IGNORECASE)
+# Some editors append .txt. Such a file is rejected, so that no patch is silently skipped.
+_LOOKS_LIKE_PATCH: Final = re.compile(r"[^.].*\.sql(\.txt)?", re.IGNORECASE)
 _MAX_PATCH_BYTES: Final = 64 << 20
 _NEEDS: Final = re.compile(r"\s*--[ \t]*needs version ([0-9]+)[ \t\r]*(?:\n|\Z)")
 # Matches misspelled "needs version" comments, so that `parse` can reject them. Otherwise the patch would not wait for
 # older controllers to be upgraded.
-_MEANT: Final = re.compile(r"needs?[\W_]*version", re.IGNORECASE)
+_LOOKS_LIKE_NEEDS: Final = re.compile(r"needs?[\W_]*version", re.IGNORECASE)
 
 _LEDGER: Final = re.compile(r"[a-z]+")
 LEDGER_TABLES: Final = (
@@ -61,10 +61,10 @@ class Patch:
 
 
 def load(folder: str | os.PathLike[str] | Traversable) -> tuple[Patch, ...]:
-    """Return the patches of a folder in order. Raises ValueError if a name, number or encoding is wrong."""
+    """Return the patches in a directory, in order. Raises ValueError for an invalid name, number or encoding."""
     if isinstance(folder, str | os.PathLike):
         folder = Path(folder)
-    files = sorted((f for f in folder.iterdir() if _MEANT_AS_PATCH.fullmatch(f.name)), key=lambda f: f.name)
+    files = sorted((f for f in folder.iterdir() if _LOOKS_LIKE_PATCH.fullmatch(f.name)), key=lambda f: f.name)
     patches = tuple(parse(file.name, reader.read(file, _MAX_PATCH_BYTES)) for file in files)
     check_numbers(patches)
     return patches
@@ -80,15 +80,15 @@ def check_numbers(patches: Sequence[Patch]) -> None:
 
 def parse(name: str, text: str) -> Patch:
     """Return the patch in `text`. Raises ValueError."""
-    found = _FILE.fullmatch(name)
-    if found is None:
+    name_match = _FILE.fullmatch(name)
+    if name_match is None:
         raise ValueError(f"{name} is not a valid patch name: expected NNNN-description.sql")
-    needs = _NEEDS.match(text)
-    body = text[needs.end() :] if needs else text
+    needs_match = _NEEDS.match(text)
+    body = text[needs_match.end() :] if needs_match else text
     for comment in tokens.comments(body):
-        if _MEANT.search(comment):
+        if _LOOKS_LIKE_NEEDS.search(comment):
             raise ValueError(f"{name}: {comment!r} must be the very first line, in the form `-- needs version N`")
-    return Patch(int(found[1]), name, tuple(tokens.split_script(body)), int(needs[1]) if needs else 0)
+    return Patch(int(name_match[1]), name, tuple(tokens.split_script(body)), int(needs_match[1]) if needs_match else 0)
 
 
 def parts(patches: Sequence[Patch], done: Collection[int]) -> Iterator[tuple[Sequence[Patch], bool]]:
@@ -111,17 +111,17 @@ def controller_patches() -> tuple[Patch, ...]:
 async def apply(
     tx: Transaction, patches: Sequence[Patch], *, own_version: int, lowest_version: int, ledger: str = "schema"
 ) -> tuple[Patch, ...]:
-    """Run the missing patches. Return those that wait because other controllers have an older version.
+    """Apply the missing patches. Return those that are deferred because other controllers run an older version.
 
     The tables `<ledger>_patch` and `<ledger>_needs` record which patches have run. Raises Refused if the database needs
     a newer version than `own_version`, if a patch fails, if the text of a patch has changed since it ran, or if a
-    user's table has one of those names. For a patch that drops a table, run the transaction with
-    `foreign_keys=False`, as `parts` says.
+    user's table has one of those names. For a patch that drops a table, run the transaction with `foreign_keys=False`,
+    as `parts` indicates.
     """
     if not _LEDGER.fullmatch(ledger):
         raise ValueError(f"{ledger!r} is not a valid ledger name: use only the letters a-z")
     for name in _ledger_names(ledger):
-        if (found := await definition(tx, name)) is not None and not internal_tables.is_own(found):
+        if (existing_sql := await definition(tx, name)) is not None and not internal_tables.is_own(existing_sql):
             if patches:
                 raise internal_tables.taken(name)
             return ()
@@ -130,14 +130,14 @@ async def apply(
     columns = (await tx.query(f"PRAGMA table_info({ledger}_patch)")).rows
     if "digest" not in [row[1] for row in columns]:  # The first release created the table without this column.
         await tx.execute(f"ALTER TABLE {ledger}_patch ADD COLUMN digest TEXT")
-    needed = (await tx.query(f"SELECT coalesce(max(version), 0) FROM {ledger}_needs")).scalar()
-    if needed > own_version:
-        raise too_old(needed, own_version)
-    done = {row[0]: row[1] for row in (await tx.query(f"SELECT number, digest FROM {ledger}_patch")).rows}
+    required_version = (await tx.query(f"SELECT coalesce(max(version), 0) FROM {ledger}_needs")).scalar()
+    if required_version > own_version:
+        raise too_old(required_version, own_version)
+    digests = {row[0]: row[1] for row in (await tx.query(f"SELECT number, digest FROM {ledger}_patch")).rows}
     for patch in patches:
-        if patch.number in done:
-            await _compare(tx, patch, done[patch.number], ledger)
-    missing = [patch for patch in patches if patch.number not in done]
+        if patch.number in digests:
+            await _check_digest(tx, patch, digests[patch.number], ledger)
+    missing = [patch for patch in patches if patch.number not in digests]
     for position, patch in enumerate(missing):
         if patch.needs > lowest_version:
             return tuple(missing[position:])
@@ -150,9 +150,9 @@ def _ledger_names(ledger: str) -> tuple[str, str]:
 
 
 async def definition(tx: Transaction, name: str) -> str | None:
-    """Return the statement that created the table, view or index of this name in any letter case, None if none did."""
-    found = await tx.query("SELECT sql FROM sqlite_schema WHERE type != 'trigger' AND lower(name) = ?", (name,))
-    return str(found.scalar()) if found.rows else None
+    """Return the SQL that created the table, view or index with this name (case-insensitive), or None."""
+    result = await tx.query("SELECT sql FROM sqlite_schema WHERE type != 'trigger' AND lower(name) = ?", (name,))
+    return str(result.scalar()) if result.rows else None
 
 
 def too_old(needed: int, own_version: int) -> errors.Refused:
@@ -160,8 +160,8 @@ def too_old(needed: int, own_version: int) -> errors.Refused:
     return errors.Refused(f"{problem}: refresh this member")
 
 
-async def _compare(tx: Transaction, patch: Patch, digest: object, ledger: str) -> None:
-    """Raise Refused if the patch had another text when it ran. Record its digest if the table has none yet."""
+async def _check_digest(tx: Transaction, patch: Patch, digest: object, ledger: str) -> None:
+    """Raise Refused if the patch has changed since it was applied. Record its digest if the table has none yet."""
     if digest is None:
         await tx.execute(f"UPDATE {ledger}_patch SET digest = ? WHERE number = ?", (patch.digest, patch.number))
     elif digest != patch.digest:
@@ -188,16 +188,16 @@ async def _run(tx: Transaction, patch: Patch, ledger: str) -> None:
 
 
 async def _run_statement(tx: Transaction, statement: str) -> None:
-    """Run the statement. Raise Refused if it drops a table, and thereby deletes or changes rows of other tables."""
+    """Run the statement. Raise Refused if it drops a table and thereby deletes or changes rows in other tables."""
     table = statements.dropped_table(statement)
     if table is None:
         await tx.execute(statement)
         return
-    expected = (await tx.query(f"SELECT total_changes() + count(*) FROM {quoted(table)}")).scalar()
+    expected_changes = (await tx.query(f"SELECT total_changes() + count(*) FROM {quoted(table)}")).scalar()
     await tx.execute(statement)
-    if (others := (await tx.query("SELECT total_changes()")).scalar() - expected) > 0:
+    if (count := (await tx.query("SELECT total_changes()")).scalar() - expected_changes) > 0:
         raise errors.Refused(
-            f"dropping {table} would delete or change {others} rows in tables that reference it: run the transaction"
+            f"dropping {table} would delete or change {count} rows in tables that reference it: run the transaction"
             " with foreign_keys=False"
         )
 
@@ -209,11 +209,11 @@ async def empty(tx: Transaction) -> None:
     await tx.query("PRAGMA secure_delete = OFF")
     # Drop virtual tables before ordinary ones, because dropping one also drops the tables that hold its data.
     for kind, condition in (("TRIGGER", ""), ("VIEW", ""), ("TABLE", "AND sql LIKE 'CREATE VIRTUAL%'"), ("TABLE", "")):
-        found = await tx.query(
+        objects = await tx.query(
             "SELECT name FROM sqlite_schema WHERE type = ? AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' " + condition,
             (kind.lower(),),
         )
-        for (name,) in found.rows:
+        for (name,) in objects.rows:
             await tx.execute(f"DROP {kind} {quoted(str(name))}")
     for (name,) in (await tx.query("SELECT name FROM sqlite_schema WHERE name GLOB 'sqlite_stat[1-4]'")).rows:
         await tx.execute(f"DROP TABLE {name}")

@@ -1,4 +1,4 @@
-"""Commits a statement of `Database.execute` in one round trip, together with other writes that wait on the leader."""
+"""Commits a `Database.execute` statement in one round trip, together with other writes queued on the leader."""
 
 from __future__ import annotations
 
@@ -18,16 +18,17 @@ from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.network import local_writers
 
-# A write that is unanswered at its deadline is in doubt, because no time is left to look for its mark. So the leader
-# gives a slow statement up early, which then runs in a transaction. So does a statement that has little time left.
+# A write that is unanswered at its deadline is in doubt, because there is no time left to look for its commit mark. The
+# leader therefore aborts a slow statement early, and it is rerun in a transaction. A statement that is close to its
+# deadline uses a transaction from the start.
 _LIMIT_SECONDS = 0.25
 _RESERVE_SECONDS = sharing.LOCK_WAIT_SECONDS + 1.0
-# A connection that has been silent for longer is tested before the write.
+# A connection that has been idle for longer than this is checked before the write.
 _RECENT_SECONDS = 0.1
 
 
 class SharedWrite(contextlib.ExitStack):
-    """One call that has its turn. From its request to the end of the block, a planned stop of the member waits."""
+    """One call whose turn has come. A planned stop of the member waits from its request until the block ends."""
 
     def __init__(self, call: Call, route: PoolRoute, order: WriteOrder, turn: Turn, request: Request) -> None:
         super().__init__()
@@ -39,7 +40,10 @@ class SharedWrite(contextlib.ExitStack):
         self._work = ReplayableTransaction(route, replays=False)
 
     async def commit(self) -> Result | None:
-        """Return None if nothing was done. The earlier calls have then ended, and this one must use a transaction."""
+        """Commit the write and return its result.
+
+        None means that nothing was done. The earlier calls have then finished, and this one must use a transaction.
+        """
         route = self._route
         retries = retry.Retries(route.deadline, lambda: route.pool.closed or self._work.retries_exhausted)
         return await retries.run(self._attempt)
@@ -61,7 +65,7 @@ class SharedWrite(contextlib.ExitStack):
     async def _send(self) -> Result | None:
         if not self._has_time():
             return None
-        with local_writers.writing():  # The proxy ends a frozen client's transaction only for a writer that it sees.
+        with local_writers.writing():  # The proxy aborts a frozen client's transaction only if it sees a writer.
             connection = await self._acquire()
             if not (sharing.is_possible(connection, self._call.statement) and self._has_time() and self._delay_stop()):
                 self._route.release(connection)
@@ -92,7 +96,7 @@ class SharedWrite(contextlib.ExitStack):
         return retry.left(self._route.deadline) > _RESERVE_SECONDS
 
     def _delay_stop(self) -> bool:
-        """Return False if the member already drains. It then holds a new transaction back."""
+        """Delay a planned stop. Return False if the member is already draining, and so is holding back transactions."""
         member = self._route.own_name()
         # In this order, either the drain sees the write, or the write sees the drain.
         self.enter_context(local_writers.delaying_stop(member))

@@ -1,8 +1,8 @@
-"""Gives the pages of a deleted database back with a VACUUM, so that every member frees their memory.
+"""Runs VACUUM on a deleted database, so that every member frees the memory that its pages used.
 
-An unpatched libdqlite, and the engine up to 0.5.0, can crash in the snapshot of a database that has shrunk. So the
-leader must know that no member has one of those. Until then, the database's name waits in a table of the controller
-database, from which the leader takes it later (`dbaccessor.member.deleted_databases`).
+Unpatched libdqlite, and the engine up to 0.5.0, can crash while taking a snapshot of a database that has shrunk, so the
+leader must know that no member runs either. Until then, the database's name is kept in a table in the controller
+database, where the leader picks it up later (`dbaccessor.member.deleted_databases`).
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ log = logging.getLogger(__name__)
 
 POSTPONED: Final = "namespace_to_shrink"
 _MAX_SECONDS: Final = 5.0
-# The name may have been used again, and a VACUUM could change the rowids in the new tables.
+# The name may have been reused, and a VACUUM could change the rowids in the new tables.
 _HAS_NO_TABLES: Final = "NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*')"
 _IS_NEEDED: Final = f"SELECT freelist_count > 0 AND {_HAS_NO_TABLES} FROM pragma_freelist_count"
-# The function permits one VACUUM (engine/src/confinement.c). Both are one request, because the caller could stall
-# between two. The query returns no row.
+# The function permits one VACUUM (engine/src/confinement.c). Both statements go in one request, because the caller
+# could stall between two requests. The query returns no rows.
 _VACUUM: Final = wire.Request(
     wire.RequestType.EXEC_SQL, (0, f"SELECT 1 WHERE iif({_HAS_NO_TABLES}, ha_controller_permit_vacuum(), 0); VACUUM")
 )
 
 
 async def shrink(connector: Connector, name: str, *, deadline_seconds: float = _MAX_SECONDS) -> bool:
-    """Try once to cut the free pages off a database without tables. Return False if that is still to be done."""
+    """Make one attempt to release the free pages of an empty database. Return False if it must be tried again."""
     deadline = asyncio.get_running_loop().time() + min(deadline_seconds, _MAX_SECONDS)
     dialer = connector.dialer
     try:
@@ -55,6 +55,6 @@ async def shrink(connector: Connector, name: str, *, deadline_seconds: float = _
 
 
 async def postpone(tx: Transaction, name: str) -> None:
-    """Leave the database to the leader. The token tells this deletion from an earlier one of the same name."""
+    """Queue the database for the leader to shrink. The token distinguishes deletions of the same name."""
     await tx.execute(f"CREATE TABLE IF NOT EXISTS {POSTPONED} (namespace TEXT NOT NULL PRIMARY KEY, token INTEGER)")
     await tx.execute(f"INSERT OR REPLACE INTO {POSTPONED} VALUES (?, random())", (name,))

@@ -1,4 +1,4 @@
-"""Gives the SQL of each task its own `last_insert_rowid()` and `changes()`, though all tasks share a connection."""
+"""Gives each task its own `last_insert_rowid()` and `changes()`, even though all tasks share a connection."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import counters, statements
 from dbaccessor.sql.statements import Statement
 
-# The check of statements refuses our own functions and tables.
+# `statements.read` rejects our internal functions and tables, so it parses a placeholder.
 _SET_ROWID: Final = dataclasses.replace(statements.read("SELECT ?"), sql=counters.SET_ROWID)
 _CLEAR_CHANGES: Final = dataclasses.replace(statements.read("DELETE FROM t"), sql=counters.CLEAR_CHANGES)
 
 
 class Counters:
-    """The counters of one transaction. `inserted` is the result of the last insert, at first of an earlier call."""
+    """One transaction's counters. `inserted` is the result of the last insert, initially from an earlier call."""
 
     def __init__(self, inserted: Result | None = None) -> None:
         self.inserted = inserted
@@ -27,7 +27,7 @@ class Counters:
         self._has_changes = False
 
     def calls_before(self, statement: Statement) -> Iterator[Call]:
-        """Yield what must run before the statement. The node may refuse these calls."""
+        """Yield the calls that must run before the statement. The node may reject them."""
         if counters.ROWID in statement.called_counters and self._earlier is not None:
             yield Call(_SET_ROWID, (self._earlier.last_insert_id or 0,))
             self._earlier = None
@@ -38,7 +38,7 @@ class Counters:
             self._has_changes = True
 
     def note(self, statement: Statement, result: Result) -> Result:
-        """Return the result for the caller, in which an upsert that has only updated has no rowid."""
+        """Record a result and return it for the caller, without a rowid if it is an upsert that only updated."""
         self._has_changes |= statement.counts_rows
         if statement.wants_rowid and not result._rowid.value:
             result._rowid.is_read = True  # A replay must not insert a row instead.

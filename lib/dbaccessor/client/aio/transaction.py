@@ -1,8 +1,8 @@
-"""One transaction, from the statement after BEGIN to COMMIT or ROLLBACK.
+"""Runs one asyncio transaction, from the statement after BEGIN to COMMIT or ROLLBACK.
 
-Before COMMIT, other voters confirm that the node still leads (`dbaccessor.client.aio.leader_check`). Otherwise the
-transaction may have read old data from a leader that was paused and replaced. Writers need this too: a COMMIT that
-changes no page succeeds without a quorum. `dbaccessor.client.core` carries the transaction across a change of leader.
+Before COMMIT, other voters confirm that the node is still the leader (`dbaccessor.client.aio.leader_check`). Otherwise
+the transaction could have read stale data from a leader that was paused and deposed. Writers need this too, because a
+COMMIT that changes no page succeeds without a quorum. `dbaccessor.client.core` handles leader changes.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ from dbaccessor.sql.statements import Kind
 _ROLLBACK_SECONDS = 1.0
 _SERIES_ROUND_TRIPS = 2
 _TOO_LATE = "nothing was committed: the transaction was rolled back at its deadline"
-# An open transaction sends the leader a heartbeat at this interval. If other clients wait to write, the leader ends a
-# transaction that sends nothing for three such intervals (`dbaccessor.member.proxy.revocation`).
+# An open transaction sends the leader a heartbeat at this interval. If other clients are waiting to write, the leader
+# aborts a transaction that is silent for three intervals (`dbaccessor.member.proxy.revocation`).
 PULSE_SECONDS = 0.2
 # If the event loop was blocked for longer than this, the leader may have missed heartbeats and ended the transaction.
 _PAUSE_SECONDS = 2 * PULSE_SECONDS
 
 
 class PoolRoute:
-    """The `core.route.Route` of one call, whose waits end at `deadline`. `own_name` names the local node."""
+    """The `core.route.Route` for one call. All waits end at `deadline`. `own_name` returns the local node's name."""
 
-    lock_error = errors.NotReady  # No subclass, because controllerd sends the name of the class to jobs and to hactl.
+    lock_error = errors.NotReady  # Not a subclass, because controllerd sends the class name to jobs and to hactl.
 
     def __init__(
         self, pool: Pool, leader_check: AsyncLeaderCheck, deadline: float, own_name: Callable[[], str]
@@ -74,10 +74,10 @@ class PoolRoute:
 
 
 class Transaction:
-    """Runs the statements of one transaction's block. Valid until the block ends.
+    """Runs the statements in a transaction block. Valid until the block ends.
 
-    After a statement is Refused, the transaction can go on, unless SQLite has rolled it back (OR ROLLBACK). After that,
-    or after any other error, every statement fails, and so does the commit.
+    The transaction can continue after a statement raises Refused, unless SQLite has rolled it back (OR ROLLBACK). In
+    that case, or after any other error, all later statements and the commit fail.
 
     `Database` creates this object after BEGIN. Only `Database` calls `commit` or `roll_back`, and then `end`.
     """
@@ -99,22 +99,22 @@ class Transaction:
         self._read_only = read_only
         self._foreign_keys = foreign_keys
         self._failure: errors.DbAccessorError | None = None
-        self._over = False
-        self._late = False
-        self._asked = False  # Whether a statement was sent. If so, its result must be confirmed by the voters.
+        self._has_ended = False
+        self._is_expired = False
+        self._has_sent = False  # If a statement was sent, the voters must confirm its result.
         # No statement may be sent between another one's error and the check that the transaction still exists.
         self._lock = asyncio.Lock()
-        self._still_seconds = 0.0  # The longest time for which the event loop was blocked.
+        self._blocked_seconds = 0.0  # The longest time for which the event loop was blocked.
         self._loop = asyncio.get_running_loop()
         self._writer.beat()
         self._set_timer()
 
     async def execute(self, sql: str, params: Parameters = ()) -> Result:
-        """Run one statement that writes, or a savepoint's statement."""
+        """Run one write or savepoint statement."""
         return await self._execute(sql, params, wants_rowid=True)
 
     async def _execute(self, sql: str, params: Parameters, *, wants_rowid: bool) -> Result:
-        """The rowid of an upsert costs a further query."""
+        """Run one statement. With `wants_rowid`, an upsert costs an extra query."""
         async with self._lock:
             statement = self._check(sql, params)
             statement = statement.with_own_rowid if wants_rowid and statement.is_upsert else statement
@@ -135,7 +135,7 @@ class Transaction:
         return self._counters.note(call.statement, outcome)
 
     def replay_if_lost(self) -> None:
-        """From now on, replay the statements after a change of leader, as a block does: `fn` cannot be called again."""
+        """Replay the statements after any later leader change, as in a block, because `fn` cannot be called again."""
         self._work.replays = True
 
     async def executemany(self, sql: str, many: Iterable[Parameters]) -> Result:
@@ -143,7 +143,7 @@ class Transaction:
         if statements.read(sql).returning:
             raise errors.Refused("executemany() cannot return rows: use execute() for a statement with RETURNING")
         total = 0
-        # After an error, a program may go on with its iterator, and would miss the rows that a series has taken.
+        # After an error, a program may keep using its iterator, and would miss the rows that a series had consumed.
         size = series.MAX_CALLS if isinstance(many, list | tuple) else 1
         rows = iter(many)
         while part := list(itertools.islice(rows, size)):
@@ -155,7 +155,7 @@ class Transaction:
         return Result(None, total)
 
     async def _run_series(self, sql: str, many: Sequence[Parameters]) -> list[Result] | None:
-        """Repeat a write that has just succeeded. Return None if the rows must run one by one, and none has run."""
+        """Repeat a write that has just succeeded. Return None, having run nothing, if the rows must run one by one."""
         async with self._lock:
             try:
                 statement = self._check(sql, many[0])
@@ -170,7 +170,7 @@ class Transaction:
             return None if results is None else [self._counters.note(statement, result) for result in results]
 
     async def executescript(self, script: str) -> None:
-        """Run several statements, and discard their rows. None runs unless all pass the client's checks."""
+        """Run several statements and discard their rows. Nothing runs unless they all pass the client's checks."""
         for sql in statements.read_script(script):
             await (self.query if statements.read(sql).kind is Kind.READ else self.execute)(sql)
 
@@ -185,18 +185,18 @@ class Transaction:
             return (await self._run(Call(statement, statement.bind(params)))).returned
 
     async def confirm(self) -> None:
-        """Confirm now that the node leads, so that the caller may act on what it reads in this transaction."""
+        """Confirm now that the node is the leader, so that the caller can act on what it reads in this transaction."""
         async with self._lock, self._statement():
             await self._work.persist(self._leader_check.confirm_read, deadline=self._deadline)
 
     @contextlib.asynccontextmanager
     async def savepoint(self) -> AsyncIterator[None]:
-        """Take back what the block has written if it raises. The transaction can then go on. Blocks may be nested."""
+        """Roll back the block's writes if it raises. The transaction can then continue. Blocks may be nested."""
         await self.execute("SAVEPOINT block")
         try:
             yield
         except BaseException:
-            with contextlib.suppress(errors.DbAccessorError):  # Then the whole transaction has failed.
+            with contextlib.suppress(errors.DbAccessorError):  # If this fails, the whole transaction has failed.
                 await self._undo_block()
             raise
         await self.execute("RELEASE block")
@@ -212,9 +212,9 @@ class Transaction:
         await self.execute("RELEASE block")
 
     def _check(self, sql: str, params: Parameters) -> statements.Statement:
-        if self._over:
+        if self._has_ended:
             raise errors.Refused("the transaction has already ended")
-        if self._late:
+        if self._is_expired:
             raise errors.NotReady(_TOO_LATE)
         if self._failure is not None:
             raise errors.Refused(f"the transaction has already failed: {self._failure}", code=self._failure.code)
@@ -227,7 +227,7 @@ class Transaction:
 
     @contextlib.asynccontextmanager
     async def _statement(self) -> AsyncIterator[None]:
-        self._asked = True
+        self._has_sent = True
         self._beat()
         try:
             yield
@@ -235,20 +235,20 @@ class Transaction:
             self._failure = error
             raise
         except asyncio.CancelledError:
-            self._close()  # The statement may have run, and the journal lacks it.
+            self._close()  # The statement may have run, but it is not in the journal.
             raise
         except errors.DbAccessorError as error:
             self._close()
             # Nothing was committed: when a connection closes, the node rolls back its open transaction.
-            self._failure = before_commit(error, self._still_seconds)
-            if self._late:
+            self._failure = before_commit(error, self._blocked_seconds)
+            if self._is_expired:
                 raise errors.NotReady(_TOO_LATE) from error
             if self._failure is error:
                 raise
             raise self._failure from error
 
     def _close(self) -> None:
-        """End the transaction for good."""
+        """Abort the transaction, and prevent a replay."""
         self._work.replays = False
         if self._work.connection is not None:
             self._work.connection.close()
@@ -267,8 +267,8 @@ class Transaction:
             if connection is not None and not connection.waiting:  # A pending request already serves as a heartbeat.
                 self._heartbeat = self._loop.create_task(self._send_heartbeat(connection))
             self._set_timer()
-        elif not self._over:
-            self._late = True
+        elif not self._has_ended:
+            self._is_expired = True
             self._close()
 
     async def _send_heartbeat(self, connection: Connection) -> None:
@@ -277,55 +277,55 @@ class Transaction:
 
     def _beat(self) -> None:
         if self._work.connection is not None:
-            self._still_seconds = max(self._still_seconds, self._writer.beat())
-        if self._still_seconds > _PAUSE_SECONDS:
+            self._blocked_seconds = max(self._blocked_seconds, self._writer.beat())
+        if self._blocked_seconds > _PAUSE_SECONDS:
             self._work.replays = False  # The error must tell the program that it blocks other writers.
 
     async def commit(self) -> None:
         """Confirm what the transaction has read, if anything, and commit."""
         async with self._lock:
-            self._over = True
-        if self._late or self._left() <= 0:
+            self._has_ended = True
+        if self._is_expired or self._left() <= 0:
             raise errors.NotReady(_TOO_LATE)
         if self._failure is not None:
             kind = type(self._failure) if isinstance(self._failure, errors.Refused) else errors.NotReady
             raise kind(f"nothing was committed: {self._failure}", code=self._failure.code)
         self._beat()
-        if self._still_seconds > _PAUSE_SECONDS:
+        if self._blocked_seconds > _PAUSE_SECONDS:
             # The leader may have closed the connection during the pause. Check first, so that the caller gets NotReady
             # and can retry. A failed COMMIT would raise Indefinite.
             async with self._statement():
                 await self._work.persist(lambda connection: connection.still_leads(deadline_seconds=self._left()))
         if not self._foreign_keys:
             await self._work.persist(lambda connection: check_references(connection.query))
-        if self._asked:
+        if self._has_sent:
             await self._work.persist(self._leader_check.confirm, deadline=self._deadline)
         await self._work.commit()
 
     async def roll_back(self, error: BaseException) -> None:
         """Roll the transaction back, because the block or `commit` has raised `error`.
 
-        The block may have raised `error` because of what it read, which may be old data from a deposed leader. So
-        confirm the reads first. If that fails, raise NotReady instead. If ROLLBACK succeeds, the connection stays open.
+        The block may have raised `error` because it read stale data from a deposed leader, so confirm the reads first,
+        and raise NotReady instead if that fails. If ROLLBACK succeeds, the connection stays open.
         """
-        self._over = True
+        self._has_ended = True
         if (connection := self._work.connection) is None:
             return
         if isinstance(error, asyncio.CancelledError):
-            self._close()  # The node then rolls back by itself, and the cancelled caller need not wait.
+            self._close()  # The node then rolls back automatically, and the cancelled caller need not wait.
             return
-        may_follow = isinstance(error, Exception) and not isinstance(
+        may_be_stale = isinstance(error, Exception) and not isinstance(
             error, (errors.NotReady, errors.NotLeader, errors.Indefinite)
         )
         if isinstance(error, errors.Refused) and error.code in (errors.ROW, errors.READER_ENDED, *errors.INCONSISTENT):
-            may_follow = False  # The library causes it, not old data. As NotReady, it would be retried in vain.
+            may_be_stale = False  # Caused by the library, not by stale data, so a retry would not help.
         try:
-            if self._asked and may_follow:
+            if self._has_sent and may_be_stale:
                 await self._leader_check.confirm_read(connection, deadline=self._deadline)
-        except (errors.NotReady, errors.NotLeader) as unconfirmed:
+        except (errors.NotReady, errors.NotLeader) as confirm_error:
             raise errors.NotReady(
-                f"nothing was committed; the transaction's reads could not be confirmed: {unconfirmed}",
-                code=unconfirmed.code,
+                f"nothing was committed; the transaction's reads could not be confirmed: {confirm_error}",
+                code=confirm_error.code,
             ) from error
         finally:
             if connection.usable:
@@ -337,21 +337,21 @@ class Transaction:
 
     def end(self) -> None:
         """Stop the timer. `Database` calls this when the connection can go to the next user."""
-        self._over = True
+        self._has_ended = True
         self._timer.cancel()
         self._work.release(close=not self._foreign_keys)
 
 
 async def check_references(query: Callable[[str], Awaitable[Rows]]) -> None:
-    """Raise Refused if a row refers to a missing row. With foreign keys off, SQLite itself does not check this."""
-    broken = await query("PRAGMA foreign_key_check")
-    if broken.rows:
-        tables = sorted({f"rows in {row[0]!s} reference missing rows in {row[2]!s}" for row in broken.rows})
-        raise errors.Refused(f"nothing was committed: {', and '.join(tables)}")
+    """Raise Refused if a row references a missing row. SQLite does not check this while foreign keys are off."""
+    violations = await query("PRAGMA foreign_key_check")
+    if violations.rows:
+        problems = sorted({f"rows in {row[0]!s} reference missing rows in {row[2]!s}" for row in violations.rows})
+        raise errors.Refused(f"nothing was committed: {', and '.join(problems)}")
 
 
 def before_commit(error: errors.DbAccessorError, still_seconds: float = 0) -> errors.DbAccessorError:
-    """Return the error to raise if `error` came before COMMIT. `still_seconds`: how long the event loop was blocked."""
+    """Return the error to raise for a failure before COMMIT. `still_seconds` is how long the event loop was blocked."""
     if still_seconds > _PAUSE_SECONDS:
         return errors.NotReady(
             f"nothing was committed: {error}; this process's event loop was blocked for {still_seconds:.1f} s, so the"

@@ -1,4 +1,4 @@
-"""Tells a program of each change to a table, in commit order, on any member.
+"""Reports each change to a table, in commit order, on any member.
 
 Triggers append to a log (`changelog`) in the same transaction as the change, so the log is replicated and ordered like
 the data. A watcher polls it, because a follower's node cannot be read.
@@ -27,13 +27,13 @@ _T = TypeVar("_T")
 
 _POLL_SECONDS: Final = 0.05
 _POLL_ENTRIES: Final = 1000
-# The objects of the user that have a name which the watch needs.
-_IN_THE_WAY: Final = (
+# Finds user-defined objects whose names conflict with those that the watch needs.
+_NAME_CONFLICTS: Final = (
     "SELECT type, name FROM sqlite_schema WHERE name COLLATE NOCASE IN (SELECT value FROM json_each(:names)) AND CASE"
     f" WHEN name = '{LOG}' COLLATE NOCASE THEN type <> 'trigger' AND sql IS NOT :create"
     f" WHEN type = 'trigger' THEN NOT instr(sql, :append) ELSE type = 'index' AND tbl_name <> '{LOG}' END"
 )
-# Each column of a table with its place in the primary key, and its collation there.
+# Lists each column of a table, with its position and collation in the primary key.
 _COLUMNS: Final = (
     "SELECT c.name, c.pk, coalesce((SELECT x.coll FROM pragma_index_list(:table) AS i, pragma_index_xinfo(i.name) AS x"
     " WHERE i.origin = 'pk' AND x.key AND x.name = c.name), 'BINARY')"
@@ -45,7 +45,7 @@ _COLUMNS: Final = (
 class Change:
     """One change to a row of a watched table.
 
-    `key` is the row's primary key, or its rowid. Pass `position` as `after` to resume behind this change.
+    `key` is the row's primary key, or its rowid. Pass `position` as `after` to resume after this change.
     """
 
     operation: Literal["insert", "update", "delete"]
@@ -54,16 +54,16 @@ class Change:
 
 
 class _Database(Protocol):
-    """What a watch uses of `Database`."""
+    """The subset of `Database` that a watch uses."""
 
     async def read(self, sql: str, params: Parameters = (), *, deadline_seconds: float) -> Rows: ...
     async def run(self, fn: Callable[[Transaction], Awaitable[_T]], *, deadline_seconds: float) -> _T: ...
 
 
 class Watch:
-    """An endless asynchronous iterator of changes. `Database.watch` creates it. After NotReady, you can go on with it.
+    """An endless asynchronous iterator of changes, created by `Database.watch`. It remains usable after NotReady.
 
-    Raises ChangesMissed if it cannot vouch for having every change.
+    Raises ChangesMissed if it cannot guarantee that it has seen every change.
     """
 
     def __init__(self, database: _Database, table: str, after: str | None, deadline_seconds: float) -> None:
@@ -71,13 +71,13 @@ class Watch:
             raise errors.Refused(f"{after!r} is not a valid change position")
         self._database = database
         self._table = "".join(c.lower() if c.isascii() else c for c in table)  # As SQLite compares names.
-        self._rowids = f"SELECT json_group_object(name, rowid) AS rowids {changelog.objects(self._table)}"
+        self._rowids_sql = f"SELECT json_group_object(name, rowid) AS rowids {changelog.objects(self._table)}"
         self._position = after
-        self._seconds = deadline_seconds
+        self._deadline_seconds = deadline_seconds
         self._ready: collections.deque[Change] = collections.deque()
 
     async def start(self) -> str:
-        """Begin to record the table's changes if necessary, and return the position from which this watch reads.
+        """Start recording the table's changes if necessary, and return the position from which this watch reads.
 
         Call this before you read the table, so that no change falls between the read and the watch.
         """
@@ -99,36 +99,36 @@ class Watch:
         triggers, entries = await self._read(position)
         if triggers is Triggers.OUTDATED:
             await self._renew()
-        for at, name, operation, key in entries:
-            if problem := self._take(at, name, operation, key):
+        for entry_position, name, operation, key in entries:
+            if problem := self._enqueue(entry_position, name, operation, key):
                 if self._ready:
                     return True  # Deliver these first. The next poll raises.
                 raise self._missed(problem)
-            self._position = at
+            self._position = entry_position
         if triggers is Triggers.BROKEN and not self._ready and len(entries) < _POLL_ENTRIES:
             raise self._missed("the table was rebuilt, renamed, dropped or restored, or its triggers were changed")
         return bool(entries)
 
     async def _read(self, position: str) -> tuple[Triggers, Sequence[tuple[Any, ...]]]:
-        """Return the state of the triggers, and the entries after `position`. Both are of one moment."""
+        """Return the state of the triggers and the entries after `position`, both from the same snapshot."""
         sql = (
-            f"SELECT iif(seq = ?1, ({self._rowids}), NULL) AS rowids, seq || '-' || tag, name, operation, key"
+            f"SELECT iif(seq = ?1, ({self._rowids_sql}), NULL) AS rowids, seq || '-' || tag, name, operation, key"
             f" FROM {LOG} WHERE seq >= ?1 ORDER BY seq LIMIT {1 + _POLL_ENTRIES}"
         )
-        read = functools.partial(self._database.read, deadline_seconds=self._seconds)
+        read = functools.partial(self._database.read, deadline_seconds=self._deadline_seconds)
         try:
-            found = (await read(sql, (int(position.partition("-")[0]),))).rows
+            rows = (await read(sql, (int(position.partition("-")[0]),))).rows
         except errors.Refused as error:
             if "no such " not in str(error):
                 raise
-            found = ()
-        if not found or found[0][1] != position:
+            rows = ()
+        if not rows or rows[0][1] != position:
             await self._check_names(read)
             raise self._missed(f"the change log no longer contains position {position}")
-        return changelog.judge(self._table, json.loads(found[0][0])), [row[1:] for row in found[1:]]
+        return changelog.judge(self._table, json.loads(rows[0][0])), [row[1:] for row in rows[1:]]
 
-    def _take(self, at: str, name: str, operation: Any, key: str) -> str | None:
-        """Queue the entry if it is a change to our table. Return the reason if it says that changes may be missing."""
+    def _enqueue(self, position: str, name: str, operation: Any, key: str) -> str | None:
+        """Queue the entry if it is a change to our table. If it shows that changes may be missing, return why."""
         if (name, operation, key) == (LOG, changelog.DOUBT, self._table):
             return "another trigger ran before the watch's trigger, or the table was rebuilt"
         if name != self._table:
@@ -137,7 +137,7 @@ class Watch:
             return "the table was rebuilt"
         if (values := changelog.decode(key)) is None:
             return "a trigger created by version 0.3.0 recorded an inexact key"
-        self._ready.append(Change(operation, values, at))
+        self._ready.append(Change(operation, values, position))
         return None
 
     def _missed(self, reason: str) -> errors.ChangesMissed:
@@ -146,7 +146,7 @@ class Watch:
         )
 
     async def _renew(self) -> str:
-        deadline = asyncio.get_running_loop().time() + self._seconds
+        deadline = asyncio.get_running_loop().time() + self._deadline_seconds
         return await retry.run_idempotent(
             lambda: self._database.run(self._install, deadline_seconds=retry.left(deadline)), deadline
         )
@@ -157,32 +157,32 @@ class Watch:
         columns = await tx.query(_COLUMNS, {"table": self._table})
         if not columns or self._table == LOG:
             raise errors.Refused(f"table {self._table} does not exist or cannot be watched")
-        triggers = changelog.judge(self._table, json.loads((await tx.query(self._rowids)).scalar()))
+        triggers = changelog.judge(self._table, json.loads((await tx.query(self._rowids_sql)).scalar()))
         if not await tx.query("SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?", (LOG,)):
             await tx.execute(changelog.CREATE)
             triggers = Triggers.BROKEN
         if triggers is not Triggers.CURRENT:
-            for sql in changelog.renewal(self._table, self._key(columns)):
+            for sql in changelog.renewal(self._table, self._key_columns(columns)):
                 await tx.execute(sql)
-        last = f"SELECT seq || '-' || tag FROM {LOG} ORDER BY seq DESC LIMIT 1"
-        if triggers is Triggers.BROKEN or not await tx.query(last):
+        last_position_sql = f"SELECT seq || '-' || tag FROM {LOG} ORDER BY seq DESC LIMIT 1"
+        if triggers is Triggers.BROKEN or not await tx.query(last_position_sql):
             await tx.execute(f"{changelog.APPEND} VALUES (?, ?, NULL)", (self._table, changelog.BEGAN))
-        return str((await tx.query(last)).scalar())
+        return str((await tx.query(last_position_sql)).scalar())
 
-    def _key(self, columns: Rows) -> dict[str, str]:
+    def _key_columns(self, columns: Rows) -> dict[str, str]:
         """Return the columns that identify a row, each with its collation."""
-        if key := {name: collation for name, place, collation in columns if place}:
+        if key := {name: collation for name, key_position, collation in columns if key_position}:
             return key
-        taken = {name.lower() for name, *_ in columns}
+        column_names = {name.lower() for name, *_ in columns}
         for name in ("rowid", "_rowid_", "oid"):
-            if name not in taken:
+            if name not in column_names:
                 return {name: "BINARY"}
         raise errors.Refused(f"the columns of {self._table} hide its rowid: give the table a primary key")
 
     async def _check_names(self, query: Callable[[str, Parameters], Awaitable[Rows]]) -> None:
         names = json.dumps([LOG, changelog.mark(self._table), *changelog.trigger_names(self._table)])
         values = {"names": names, "create": changelog.CREATE, "append": changelog.APPEND}
-        if (found := (await query(_IN_THE_WAY, values)).first()) is not None:
+        if (conflict := (await query(_NAME_CONFLICTS, values)).first()) is not None:
             raise errors.Refused(
-                f"cannot start the watch because it needs the name of your {found[0]} {found[1]}: rename yours"
+                f"cannot start the watch because it needs the name of your {conflict[0]} {conflict[1]}: rename yours"
             )

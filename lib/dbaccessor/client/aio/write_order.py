@@ -1,8 +1,8 @@
-"""Keeps the writes of one `Database` in the order of their calls, although several are on their way at once.
+"""Keeps the writes of one `Database` in call order, even though several can be in flight at the same time.
 
-They travel on different connections. So the mark of each one requires that of the write before it, and the leader
-refuses a write that has overtaken. A write that is sent again, and each transaction, waits until the earlier ones end.
-If more writes wait than can be on their way at once, they commit as a group (`dbaccessor.client.aio.backlog`).
+They use different connections, so each write's commit mark requires the previous write's mark, and the leader rejects a
+write that arrives out of order. A resent write or a transaction waits until all earlier writes have finished. If more
+writes are waiting than can be in flight, they commit as a group (`dbaccessor.client.aio.backlog`).
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.write_window import WriteWindow
 from dbaccessor.sql.marks import Anchor, Mark
 
-# A group's search for a leader ends at its first call's deadline too, and that error names the reason.
+# A group's leader search also ends at its first call's deadline. Wait briefly for that error, which gives the reason.
 _GRACE_SECONDS = 0.05
 _GROUPS_SECONDS = 1.0
 
 
 @dataclass(eq=False)
 class Turn:
-    """One call of `Database.execute`, or one group. `after` is the mark that its first request requires."""
+    """One `Database.execute` call, or one group. `after` is the mark that its first request requires."""
 
     after: Mark | None
-    mark: Mark | None = None  # That of its request, while this is on its way.
+    mark: Mark | None = None  # The mark of its request, while that is in flight.
 
 
 class WriteOrder:
-    """The calls that have left the pool's queue, which is first come, first served, and have not ended yet."""
+    """Orders the calls that have left the pool's FIFO queue and have not finished yet."""
 
     def __init__(self, writers: Pool, backlog: Backlog, name: str) -> None:
         self.window = WriteWindow()
@@ -56,9 +56,9 @@ class WriteOrder:
 
     @contextlib.asynccontextmanager
     async def statement(self, write: Write) -> AsyncIterator[Turn | None]:
-        """Run the block once the write before it is on its way, or has ended. Raises NotReady or Overloaded.
+        """Run the block once the previous write is in flight or has finished. Raises NotReady or Overloaded.
 
-        The block gets None if a group has given the write its outcome meanwhile.
+        Yields None if a group has set the write's outcome in the meantime.
         """
         with self._backlog.waiting(write):
             try:
@@ -86,7 +86,7 @@ class WriteOrder:
             self._writers.leave()
 
     async def _commit_group(self, first: Write) -> None:
-        """The group takes a turn without a mark. So later calls wait for its end, also if this one is cancelled."""
+        """Commit a group in a turn that has no mark, so later calls wait for it even if this one is cancelled."""
         await self._wait(lambda: not self._turns, first.deadline)
         turn = Turn(after=None)
         self._turns.append(turn)
@@ -98,18 +98,18 @@ class WriteOrder:
         self._announce()
 
     def make_mark(self, turn: Turn, anchor: Anchor) -> Mark:
-        """Return the mark for a request that is sent now, and let the next write follow it."""
+        """Return the mark for a request that is about to be sent, and allow the next write to follow it."""
         turn.mark = Mark(anchor, after=None if turn.after is None else turn.after.key)
         self._announce()
         return turn.mark
 
     def note_skipped_mark(self, turn: Turn) -> None:
-        """Note that a write has changed nothing. The leader has refused those behind it, so prefer groups for now."""
+        """Record that a write changed nothing. The leader rejects the writes after it, so prefer groups for a while."""
         if self._turns[-1] is not turn:
             self.window.narrow(_GROUPS_SECONDS)
 
     async def fall_back(self, turn: Turn, deadline: float) -> None:
-        """Note that nothing of this call is committed, and wait until the earlier ones have ended."""
+        """Record that this call has committed nothing, and wait until the earlier calls have finished."""
         turn.mark = None
         turn.after = None
         await self._wait(lambda: self._turns[0] is turn, deadline)
@@ -117,8 +117,8 @@ class WriteOrder:
     def _has_room(self) -> bool:
         return not self._turns or (len(self._turns) < self.window.size() and self._turns[-1].mark is not None)
 
-    async def _wait(self, fact: Callable[[], bool], deadline: float) -> None:
-        while not fact():
+    async def _wait(self, condition: Callable[[], bool], deadline: float) -> None:
+        while not condition():
             async with retry.in_time(deadline, self._problem):
                 await self._change.wait()
 

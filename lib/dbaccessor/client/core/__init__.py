@@ -1,5 +1,5 @@
-"""The rules that both drivers share: leader checks, group commit, and failover. No I/O: a `Route` does that.
+"""The logic shared by both drivers: leader checks, group commit and failover. All I/O goes through a `Route`.
 
-If COMMIT gets no answer, the transaction's mark tells the outcome (`marking`). A transaction that is not committed is
-replayed on the next leader (`replay`, `journal`). docs/explanation/consistency.md has the argument.
+If COMMIT gets no response, the transaction's commit mark reveals the outcome (`marking`). An uncommitted transaction is
+replayed on the next leader (`replay`, `journal`). docs/explanation/consistency.md explains why this is correct.
 """

@@ -1,4 +1,4 @@
-"""Keeps the statements of a transaction and a digest of each outcome, so that it can be replayed. No I/O."""
+"""Records a transaction's statements and a digest of each outcome, so that it can be replayed. No I/O."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ MAX_BYTES = 16 << 20
 _ENTRY_BYTES: Final = 300
 _MAX_SMALL_BYTES: Final = 1 << 20
 _MAX_SMALL_ROWS: Final = 10
-# Later versions of the format depend on which objects are shared.
+# In later versions of the format, the output depends on which objects are shared.
 _MARSHAL_VERSION: Final = 2
 
 Outcome = Result | errors.Refused
@@ -29,7 +29,7 @@ class Entry(NamedTuple):
     rowid: Rowid | None
 
     def accept(self, replayed: Outcome) -> bool:
-        """Return whether the program would have seen the same. If so, it finds the replay's rowid from now on."""
+        """Return whether the program would have seen the same outcome. If so, switch to the replayed rowid."""
         if digest(replayed) != self.digest:
             return False
         if self.rowid is None or not isinstance(replayed, Result):
@@ -49,7 +49,7 @@ class Journal:
 
     @property
     def may_be_large(self) -> bool:
-        """Whether the statements may have changed megabytes. One that counts no rows, such as CREATE INDEX, may."""
+        """Whether the statements may have changed megabytes. True for any write without a row count, such as DDL."""
         if self.entries is None or self._bytes > _MAX_SMALL_BYTES or self._changed_rows > _MAX_SMALL_ROWS:
             return True
         statements = (entry.call.statement for entry in self.entries)
@@ -74,9 +74,9 @@ class Journal:
 
 
 def digest(outcome: Outcome) -> bytes:
-    """Return a digest of all that an outcome tells, except the rowid. Unlike `==`, it tells 1 from 1.0."""
+    """Return a digest of everything in an outcome except the rowid. Unlike `==`, it distinguishes 1 from 1.0."""
     if isinstance(outcome, Result):
-        seen: Any = outcome.rows_affected, outcome.returned.columns, outcome.returned.rows
+        content: Any = outcome.rows_affected, outcome.returned.columns, outcome.returned.rows
     else:
-        seen = outcome.code, str(outcome)
-    return hashlib.sha256(marshal.dumps(seen, _MARSHAL_VERSION)).digest()
+        content = outcome.code, str(outcome)
+    return hashlib.sha256(marshal.dumps(content, _MARSHAL_VERSION)).digest()

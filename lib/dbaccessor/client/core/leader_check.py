@@ -1,18 +1,19 @@
 """Confirms that the node that answered a read was still the leader at that time.
 
-Dqlite reads without asking a quorum. So a leader that was paused and deposed returns old data, until it notices that it
-no longer leads. A write that changes no row has the same problem. Therefore a majority confirms each read: the node
-itself, and enough *other* voters. docs/contribute/read-proofs.md explains both ways to do this:
+Dqlite serves reads without consulting a quorum, so a leader that was paused and deposed returns stale data until it
+notices. A write that changes no row has the same problem. Each read is therefore confirmed by a majority: the node
+itself and enough *other* voters. docs/contribute/read-proofs.md explains the two methods:
 
-- *Beside the read* (`ask_beside`, then `is_confirmed`): while the node lists the voters and then reads, other voters
-  report the newest term that they know. If the node has led in that term or a later one, the read is confirmed. This
-  way needs three voters, and a term in which the node is known to have led.
+- *Concurrently with the read* (`ask_beside`, then `is_confirmed`): while the node lists the voters and then reads,
+  other voters report the newest term that they know. If the node has led in that term or a later one, the read is
+  confirmed. This method needs three voters, and a term in which the node is known to have led.
 - *After the read* (`confirm_read`): the node lists the voters. Other voters report their terms, or name the leader that
   they follow. Then one more request on the same connection must succeed: it would fail if the node had stepped down
   since the read. In a transaction, COMMIT is that request (`confirm`).
 
-An answer counts only if the voter was asked after the read had begun. No I/O: `dbaccessor.client.aio.leader_check` asks
-the voters on an event loop, and `dbaccessor.client.sync.leader_check` over blocking sockets.
+A response counts only if the voter was asked after the read began. This module does no I/O:
+`dbaccessor.client.aio.leader_check` asks the voters on an event loop, and `dbaccessor.client.sync.leader_check` over
+blocking sockets.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ _P = TypeVar("_P", bound=Poll)
 
 
 class Known(NamedTuple):
-    """What an AsyncLeaderCheck has learned under one `Connector.identity`, as one value that other threads may read."""
+    """What an AsyncLeaderCheck has learned under one `Connector.identity`. Immutable, so other threads can read it."""
 
     identity: object
     leader: str
@@ -55,7 +56,7 @@ class Known(NamedTuple):
     voters: frozenset[str]
 
     def term_for(self, connection: BaseConnection) -> int:
-        """Return the term by which voters can confirm a read on this connection while it runs, 0 for none."""
+        """Return the term against which voters can concurrently confirm a read on this connection, or 0 if none."""
         applies = (self.identity, self.leader) == (connection.dialled_as, connection.name)
         return self.term if applies and len(self.voters) >= MIN_VOTERS else 0
 
@@ -63,7 +64,8 @@ class Known(NamedTuple):
 class LeaderCheck(Generic[_P]):
     """Confirms reads with a majority of the voters.
 
-    A driver has the first four methods. `on_round` gets "beside", "after" or "unconfirmed" for each read.
+    A driver implements the first four methods. `on_round` is called for each read with "beside" (confirmed
+    concurrently), "after" or "unconfirmed".
     """
 
     def __init__(self, connector: Connector, on_round: Callable[[str], None] = lambda _: None) -> None:
@@ -84,7 +86,7 @@ class LeaderCheck(Generic[_P]):
         raise NotImplementedError
 
     def _remember(self, leader: str, voters: frozenset[str]) -> None:
-        """Note a leader that was confirmed."""
+        """Record a confirmed leader."""
 
     def left(self, deadline: float) -> float:
         return max(0.0, deadline - self.now())
@@ -99,14 +101,14 @@ class LeaderCheck(Generic[_P]):
         in_transaction: bool = False,
     ) -> Result | errors.Refused:
         """Return the confirmed outcome of a statement. An error like "no such table" can come from stale data too."""
-        beside = self.ask_beside(connection)
-        sent = beside.begin if beside is not None else lambda: None
-        said, members = await connection.answer_as_leader(
-            call, sent, in_transaction=in_transaction, deadline_seconds=self.left(deadline)
+        round_ = self.ask_beside(connection)
+        on_sent = round_.begin if round_ is not None else lambda: None
+        outcome, members = await connection.answer_as_leader(
+            call, on_sent, in_transaction=in_transaction, deadline_seconds=self.left(deadline)
         )
-        if not await self.is_confirmed(beside, connection, members):
+        if not await self.is_confirmed(round_, connection, members):
             await self.confirm_read(connection, members, deadline=min(deadline, self.now() + wait_seconds))
-        return said
+        return outcome
 
     async def is_confirmed(self, round_: _P | None, connection: BaseConnection, members: tuple[Member, ...]) -> bool:
         """Return whether the round confirms the read that returned `members`. If not, call `confirm_read` next."""
@@ -144,7 +146,7 @@ class LeaderCheck(Generic[_P]):
     async def confirm_read(
         self, connection: BaseConnection, members: tuple[Member, ...] | None = None, *, deadline: float
     ) -> None:
-        """Do what `confirm` does. Then check that the node still leads. Raises NotReady or NotLeader."""
+        """Call `confirm`, and then check that the node is still the leader. Raises NotReady or NotLeader."""
         await self.confirm(connection, members, deadline=deadline)
         try:
             await connection.still_leads(deadline_seconds=self.left(deadline))

@@ -1,6 +1,6 @@
-"""Marks of transactions on a connection: prepares for one, commits with one, and looks for one on the next leader.
+"""Writes and resolves commit marks, which reveal whether a transaction committed if its response is lost.
 
-`dbaccessor.sql.marks` has the SQL.
+The SQL is in `dbaccessor.sql.marks`.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ UNCHANGED: Final = 1 << 62
 
 
 async def lock(route: Route[Any], connection: BaseConnection, deadline: float) -> None:
-    """Take the write lock, so that no later statement finds the database busy. Make sure of an anchor first."""
-    left = route.leader_check.left
+    """Read an anchor, and then take the write lock, so that no later statement finds the database busy."""
+    seconds_left = route.leader_check.left
     await read_anchor(route, connection, deadline)
-    await connection.execute("BEGIN IMMEDIATE", deadline_seconds=left(deadline))
+    await connection.execute("BEGIN IMMEDIATE", deadline_seconds=seconds_left(deadline))
     if connection.anchor is None:
         try:
-            await commit_with(connection, marks.first(), left(deadline))
+            await commit_with(connection, marks.first(), seconds_left(deadline))
         except errors.Refused:  # For example, the database is full. Transactions then have no mark.
             with contextlib.suppress(errors.Refused):
-                await connection.execute("ROLLBACK", deadline_seconds=left(deadline))
+                await connection.execute("ROLLBACK", deadline_seconds=seconds_left(deadline))
         await read_anchor(route, connection, deadline)
-        await connection.execute("BEGIN IMMEDIATE", deadline_seconds=left(deadline))
+        await connection.execute("BEGIN IMMEDIATE", deadline_seconds=seconds_left(deadline))
 
 
 async def read_anchor(route: Route[Any], connection: BaseConnection, deadline: float) -> None:
@@ -53,7 +53,7 @@ async def read_anchor(route: Route[Any], connection: BaseConnection, deadline: f
 
 
 async def read_confirmed_anchor(route: Route[Any], connection: BaseConnection, deadline: float) -> None:
-    """Read a new anchor as a linearizable query. That fails unless the leader has its quorum."""
+    """Read a new anchor with a linearizable query, which fails unless the leader has a quorum."""
     check = route.leader_check
     now = check.now()
     connection.anchor = None
@@ -78,7 +78,8 @@ async def commit_with(
 
 async def commit_alone(connection: BaseConnection, call: Call, mark: Mark, deadline_seconds: float) -> wire.Result:
     """Commit an `embeddable` statement in one round trip. After an error, the transaction may still be open."""
-    # The node stops a request at its first error. It reports the counts of the last insert, so the mark keeps ours.
+    # The node stops a request at its first error. It reports the counts of the last insert, which is the mark's, so the
+    # statement's own counts are stored in the mark.
     request = Request(RequestType.EXEC_SQL, (0, f"BEGIN IMMEDIATE; {call.sql}; {mark.insert()}; COMMIT"), call.params)
     return await commit_and_find(connection, request, mark, deadline_seconds)
 
@@ -86,18 +87,18 @@ async def commit_alone(connection: BaseConnection, call: Call, mark: Mark, deadl
 async def commit_and_find(
     connection: BaseConnection, request: Request, mark: Mark, deadline_seconds: float
 ) -> wire.Result:
-    """Send a request that commits `mark`. Return what that mark holds, or else counts with the flag UNCHANGED."""
-    counts, stored = await connection.commit_and_query(request, marks.FIND, mark.key, deadline_seconds)
+    """Send a request that commits `mark`. Return the counts stored in it, or counts with the UNCHANGED flag."""
+    counts, mark_rows = await connection.commit_and_query(request, marks.FIND, mark.key, deadline_seconds)
     if counts.rows_affected & UNCHANGED:
         return counts
-    for found, changed, inserted in stored.rows:
-        if found == mark.id:
-            return wire.Result(inserted, changed)
+    for mark_id, rows_affected, rowid in mark_rows.rows:
+        if mark_id == mark.id:
+            return wire.Result(rowid, rows_affected)
     raise errors.Indefinite("the statement's commit mark is missing")
 
 
 async def commit_nothing(route: Route[Any], deadline: float) -> None:
-    """Try once to commit a void mark. That changes no data, but lets the leader try a checkpoint."""
+    """Make one attempt to commit a void mark. This changes no data, but lets the leader attempt a checkpoint."""
     connection = await route.acquire(deadline)
     try:
         await lock(route, connection, deadline)
@@ -113,11 +114,11 @@ async def commit_nothing(route: Route[Any], deadline: float) -> None:
 async def resolve(route: Route[Any], mark: Mark, dialled_as: object, doubt: errors.Indefinite) -> wire.Result | None:
     """Return the counts in a committed mark, or None if its transaction can never commit. Raises Indefinite.
 
-    `dialled_as` is that of the connection on which the transaction ran.
+    `dialled_as` comes from the connection on which the transaction ran.
     """
     retries = route.retries()
     try:
-        counts = await retries.run(_ask, route, mark, dialled_as, retries.deadline)
+        counts = await retries.run(_resolve_once, route, mark, dialled_as, retries.deadline)
     except errors.DbAccessorError as error:
         log.debug("in doubt: %s", error)
         raise errors.Indefinite(f"{doubt}; the outcome is unknown: {error}", code=doubt.code) from error
@@ -125,10 +126,10 @@ async def resolve(route: Route[Any], mark: Mark, dialled_as: object, doubt: erro
     return counts
 
 
-async def _ask(route: Route[Any], mark: Mark, dialled_as: object, deadline: float) -> wire.Result | None:
+async def _resolve_once(route: Route[Any], mark: Mark, dialled_as: object, deadline: float) -> wire.Result | None:
     connection = await route.acquire(deadline)
     try:
-        counts = await _look_for(route, connection, mark, dialled_as, deadline)
+        counts = await _find_mark(route, connection, mark, dialled_as, deadline)
     except BaseException:
         connection.close()
         route.release(connection)
@@ -137,24 +138,24 @@ async def _ask(route: Route[Any], mark: Mark, dialled_as: object, deadline: floa
     return counts
 
 
-async def _look_for(
+async def _find_mark(
     route: Route[Any], connection: BaseConnection, mark: Mark, dialled_as: object, deadline: float
 ) -> wire.Result | None:
-    found = await connection.query(marks.FIND, mark.key, deadline_seconds=route.leader_check.left(deadline))
-    own = next((row for row in found.rows if row[0] == mark.id), None)
-    if own is not None and own[1] is not None:
-        return wire.Result(own[2], own[1])
+    result = await connection.query(marks.FIND, mark.key, deadline_seconds=route.leader_check.left(deadline))
+    own_row = next((row for row in result.rows if row[0] == mark.id), None)
+    if own_row is not None and own_row[1] is not None:
+        return wire.Result(own_row[2], own_row[1])
     if connection.dialled_as != dialled_as:
         raise errors.Refused("a new epoch has begun, which may be missing commits from the previous one")
-    if not found.rows:
+    if not result.rows:
         raise errors.Refused("the commit marks from that time have been deleted")
-    if own is None:
+    if own_row is None:
         await _make_void(route, connection, mark, deadline)
     return None
 
 
 async def _make_void(route: Route[Any], connection: BaseConnection, mark: Mark, deadline: float) -> None:
-    """Commit the mark in place of its transaction, which may still be on its way, or in another node's log."""
+    """Commit a void mark to exclude its transaction, which may still be in flight or in another node's log."""
     try:
         await connection.execute("BEGIN IMMEDIATE", deadline_seconds=route.leader_check.left(deadline))
         await commit_with(connection, mark.insert(void=True), route.leader_check.left(deadline))

@@ -1,4 +1,4 @@
-"""One transaction, which is replayed on the next leader if its connection is lost before it has committed."""
+"""A transaction that is replayed on the next leader if its connection is lost before it commits."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from dbaccessor.sql.statements import Kind
 log = logging.getLogger(__name__)
 
 NO_LOCK: Final = "the write lock was not granted"
-# A statement or a large commit may be what has ended the leader, so it is not sent to one leader after another.
+# A statement or a large commit may be what brought the leader down, so it is not sent to one leader after another.
 MAX_LOSSES: Final = 2
 # A COMMIT takes milliseconds. If it took this long and leadership was lost, the transaction may have been too large.
 _SLOW_COMMIT_SECONDS = 0.2
@@ -40,14 +40,14 @@ _T = TypeVar("_T")
 class ReplayableTransaction(Generic[_C]):
     """A transaction on the leader: its connection, its journal and its mark. After `release`, it can `begin` again.
 
-    Without `replays`, a lost transaction raises NotReady, and the caller repeats its own code, unless
-    `retries_exhausted`.
+    Without `replays`, a lost transaction raises NotReady, and the caller reruns its own code unless `retries_exhausted`
+    is set.
     """
 
     def __init__(self, route: Route[_C], *, replays: bool, read_only: bool = False, foreign_keys: bool = True) -> None:
         self.connection: _C | None = None
         self.replays = replays
-        self.has_skipped_mark = False  # Whether the statement of `commit_shared` has changed nothing.
+        self.has_skipped_mark = False  # Whether the statement in `commit_shared` changed nothing.
         self._route = route
         self._leader_check = route.leader_check
         self.read_only = read_only
@@ -69,7 +69,7 @@ class ReplayableTransaction(Generic[_C]):
         return self._lost_commits > 0
 
     async def begin(self, deadline: float) -> _C:
-        """Try once to begin the transaction on the leader."""
+        """Make one attempt to begin the transaction on the leader."""
         connection = await self._begin(deadline)
         self._journal = Journal()
         self._dialled_as = connection.dialled_as
@@ -77,18 +77,18 @@ class ReplayableTransaction(Generic[_C]):
         return connection
 
     def adopt(self, reads: Journal) -> None:
-        """Replace the queries so far by those that the program has seen. Call this before the first write."""
+        """Replace the journal with the queries whose results the program has seen. Call this before the first write."""
         self._journal = reads
 
     async def run(self, call: Call) -> Outcome:
-        """Return the result, or a refusal after which the transaction goes on. Any exception ends the transaction."""
+        """Run a statement. Return its result, or a Refused that leaves the transaction open. Any exception ends it."""
         self._note(call)
         outcome = await self.persist(self._run, call)
         self._journal.add(call, outcome)
         return outcome
 
     async def run_series(self, calls: Sequence[Call]) -> list[Result] | None:
-        """Do what `series.run` does, after the transaction's first write. Any exception ends the transaction.
+        """Call `series.run`, after the transaction's first write. Any exception ends the transaction.
 
         A subclass may run only the first calls, and then returns fewer results.
         """
@@ -98,15 +98,15 @@ class ReplayableTransaction(Generic[_C]):
         return results
 
     async def run_group(self, calls: Sequence[Call], deadline: float) -> list[Outcome]:
-        """Do what `group.run` does, in a transaction without `replays`. Only the commit confirms the outcomes."""
+        """Call `group.run`, in a transaction without `replays`. The outcomes are confirmed only by the commit."""
         self._wrote = True
         self._must_confirm = True
         outcomes = await self.persist(group.run, calls, self._leader_check.left(deadline))
-        self._group_has_changed_rows |= any(isinstance(each, Result) and each.rows_affected for each in outcomes)
+        self._group_has_changed_rows |= any(isinstance(item, Result) and item.rows_affected for item in outcomes)
         return outcomes
 
     async def run_first(self, connection: _C, call: Call, wait_seconds: float) -> Outcome:
-        """Run and confirm the first statement. After a refusal, ask the connection whether the transaction goes on."""
+        """Run and confirm the first statement. After a Refused, the caller must check that the transaction is open."""
         self._note(call)
         outcome = await self._leader_check.run(
             connection, call, self._route.statement_deadline(), wait_seconds, in_transaction=True
@@ -128,7 +128,7 @@ class ReplayableTransaction(Generic[_C]):
             self.release(close=True)
 
     async def commit(self) -> None:
-        """Only Indefinite leaves it open whether the transaction is committed."""
+        """Commit the transaction. The outcome is unknown only if this raises Indefinite."""
         await self.persist(self._commit)
 
     async def commit_shared(
@@ -146,10 +146,10 @@ class ReplayableTransaction(Generic[_C]):
         """Try to commit a statement for which `sharing.is_possible`, and release the connection.
 
         None means that nothing was done, and that the statement must run in a transaction, which can confirm its error.
-        A success needs a confirmation only if it has changed no page, because any other commit needs a majority.
+        A success needs confirmation only if it changed no page, because any other commit requires a majority.
 
-        Unless the connection `is_recent`, a query goes first, which the voters confirm unless `has_quorum`. That
-        notices a dead leader, or one without its quorum, without leaving the write in doubt.
+        Unless the connection `is_recent`, a query is sent first, and the voters confirm it unless `has_quorum` returns
+        True. This detects a leader that is dead or has lost its quorum, without leaving the write in doubt.
         """
         self.connection = connection
         if not is_recent:
@@ -197,7 +197,7 @@ class ReplayableTransaction(Generic[_C]):
             raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
 
     async def commit_at_once(self, connection: _C, call: Call) -> Result | None:
-        """Do what `commit_shared` does, for an `embeddable` statement on an older node. Keep the connection."""
+        """Like `commit_shared`, but for an `embeddable` statement on an older node. Keeps the connection."""
         self.connection = connection
         deadline = self._route.statement_deadline()
         if connection.begins_apart or connection.has_settings or connection.foreign_keys != self.foreign_keys:
@@ -239,11 +239,11 @@ class ReplayableTransaction(Generic[_C]):
                 if not self.replays or connection.is_late or error.code == errors.NOT_RESENT:
                     raise
                 if losses >= MAX_LOSSES or self.retries_exhausted:
-                    raise _lost_again(error, "this has happened twice", error.code) from error
+                    raise _lost_again_error(error, "this has happened twice", error.code) from error
                 await self._replay(error)
 
     def release(self, *, close: bool = False) -> None:
-        """Give the connection back. Set `close` unless its transaction has ended."""
+        """Release the connection. Pass `close` unless its transaction has ended."""
         connection = self.connection
         self.connection = None
         if connection is not None:
@@ -289,7 +289,7 @@ class ReplayableTransaction(Generic[_C]):
                 call, deadline_seconds=self._leader_check.left(self._route.statement_deadline())
             )
         except errors.Refused as error:
-            if await self._goes_on(connection):
+            if await self._is_still_open(connection):
                 return error
             raise
 
@@ -298,12 +298,12 @@ class ReplayableTransaction(Generic[_C]):
             return None
         return await series.run(connection, calls, self._leader_check.left(self._route.statement_deadline()))
 
-    async def _goes_on(self, connection: _C) -> bool:
+    async def _is_still_open(self, connection: _C) -> bool:
         seconds = self._leader_check.left(self._route.wait_deadline())
         return connection.usable and await connection.is_in_transaction(deadline_seconds=seconds)
 
     async def _commit(self, connection: _C) -> None:
-        began = self._leader_check.now()
+        began_at = self._leader_check.now()
         deadline = self._route.wait_deadline()
         mark = Mark(connection.anchor) if self._wrote and connection.anchor is not None else None
         try:
@@ -314,7 +314,7 @@ class ReplayableTransaction(Generic[_C]):
                     return
                 except errors.Refused as error:
                     # The transaction may have dropped our table, or filled the database.
-                    if error.code not in _MARK_FAILS or not await self._goes_on(connection):
+                    if error.code not in _MARK_FAILS or not await self._is_still_open(connection):
                         raise
                     mark = None
                     connection.anchor = None
@@ -323,7 +323,7 @@ class ReplayableTransaction(Generic[_C]):
             # If COMMIT succeeds, the node has led since BEGIN: a node that loses leadership closes the database.
             await connection.execute("COMMIT", deadline_seconds=self._leader_check.left(deadline))
         except errors.Indefinite as error:
-            is_slow = self._journal.may_be_large and self._leader_check.now() - began >= _SLOW_COMMIT_SECONDS
+            is_slow = self._journal.may_be_large and self._leader_check.now() - began_at >= _SLOW_COMMIT_SECONDS
             doubt = errors.Indefinite(f"{error}; {_TOO_LARGE}" if is_slow else str(error), code=error.code)
             if self._wrote and mark is None:
                 raise doubt from error
@@ -331,9 +331,9 @@ class ReplayableTransaction(Generic[_C]):
                 raise errors.NotReady(f"nothing was committed: {doubt}", code=error.code) from error
 
     async def _prepare_mark(self, connection: _C, mark: Mark, deadline: float) -> str:
-        """Return the SQL of the mark. The leader may skip that only if the transaction's outcomes are confirmed.
+        """Return the mark's SQL. The leader may skip the mark only if the transaction's outcomes are confirmed.
 
-        A group that has changed rows saves that confirmation: its mark changes a page, which needs a majority.
+        A group that has changed rows needs no confirmation, because its mark changes a page, which requires a majority.
         """
         may_skip = connection.skips_marks and not self._group_has_changed_rows
         if may_skip and self._must_confirm:
@@ -343,9 +343,9 @@ class ReplayableTransaction(Generic[_C]):
     async def _commit_with(self, connection: _C, mark_sql: str, deadline_seconds: float) -> None:
         await marking.commit_with(connection, mark_sql, deadline_seconds)
 
-    async def _resolve(self, lost: _C, mark: Mark, doubt: errors.Indefinite) -> wire.Result | None:
+    async def _resolve(self, lost_connection: _C, mark: Mark, doubt: errors.Indefinite) -> wire.Result | None:
         self.release(close=True)
-        counts = await marking.resolve(self._route, mark, lost.dialled_as, doubt)
+        counts = await marking.resolve(self._route, mark, lost_connection.dialled_as, doubt)
         self._lost_commits += counts is None
         return counts
 
@@ -358,8 +358,8 @@ class ReplayableTransaction(Generic[_C]):
             log.debug("refused: %s", error)
             if error.code == errors.NOT_RESENT:
                 raise
-            describe = _not_replayed if isinstance(error, errors.Refused) else _lost_again
-            raise describe(cause, str(error)) from error
+            make_error = _not_replayed_error if isinstance(error, errors.Refused) else _lost_again_error
+            raise make_error(cause, str(error)) from error
         log.debug("replayed: %s", cause)
 
     async def _replay_once(self, deadline: float) -> None:
@@ -379,16 +379,16 @@ class ReplayableTransaction(Generic[_C]):
             raise
 
     def _prepare_replay(self, connection: _C) -> None:
-        """A subclass may act here, when a replay has got the write lock."""
+        """A hook for subclasses, called once a replay has acquired the write lock."""
 
 
-def _not_replayed(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:
-    """Return the error for a transaction that was lost through `cause`, and that only its program can repeat."""
+def _not_replayed_error(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:
+    """Return the error for a transaction that was lost because of `cause`, and that only the program can retry."""
     return errors.NotReady(f"nothing was committed, so retry the transaction: {_loss(cause, obstacle)}", code=code)
 
 
-def _lost_again(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:
-    """Return the error for a transaction that no next leader has run either. It may be what ends the leaders."""
+def _lost_again_error(cause: errors.DbAccessorError, obstacle: str, code: int = 0) -> errors.NotReady:
+    """Return the error for a transaction that the next leader did not run either. It may be crashing the leaders."""
     return errors.NotReady(
         f"nothing was committed: {_loss(cause, obstacle)}; if a leader crashed, this transaction may be the cause, so"
         " check the members' logs before retrying",

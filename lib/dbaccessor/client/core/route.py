@@ -1,4 +1,4 @@
-"""What a transaction needs from its driver: connections to the leader, deadlines and retries."""
+"""The interface between a transaction and its driver: leader connections, deadlines and retries."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ _C = TypeVar("_C", bound=BaseConnection)
 
 
 class Route(Protocol[_C]):
-    """The way to the leader of one database. Deadlines are times of `leader_check.now`."""
+    """Provides connections to the leader for one database. Deadlines use the clock of `leader_check.now`."""
 
     lock_error: type[errors.NotReady]
-    """The class of the error that says that the leader has not granted the write lock."""
+    """The error class to raise when the leader has not granted the write lock."""
 
     @property
     def leader_check(self) -> LeaderCheck[Any]: ...
 
     def wait_deadline(self) -> float:
-        """Return the end of a wait for a leader, or for a commit, that begins now."""
+        """Return the deadline for a leader search or a commit that starts now."""
 
     def statement_deadline(self) -> float:
-        """Return the time limit of a statement that begins now."""
+        """Return the deadline for a statement that starts now."""
 
     def retries(self) -> retry.Retries:
         """Return a loop that retries after `errors.LATER` until `wait_deadline`."""
@@ -34,7 +34,7 @@ class Route(Protocol[_C]):
         """Return a connection to the leader, which the caller must `release`."""
 
     def hold(self, connection: _C) -> None:
-        """Keep the transaction alive that has just begun on `connection`."""
+        """Keep alive the transaction that has just begun on `connection`."""
 
     def release(self, connection: _C) -> None:
-        """Take back a connection that is closed, or has no transaction."""
+        """Take back a connection that is closed or has no open transaction."""

@@ -1,7 +1,7 @@
-"""Asks the leader to commit one statement together with the other writes that wait (engine/src/shared_commit.c).
+"""Asks the leader to commit one statement together with other pending writes (engine/src/shared_commit.c).
 
-The answer may be lost, so the mark must hold the whole outcome. For RETURNING, its column `inserted` has a blob, with
-parts between NUL: the rows' integers followed by the rowid, and then the name and the declared type of each column.
+The response may be lost, so the commit mark must hold the entire outcome. For RETURNING, its `inserted` column is a
+blob of NUL-separated parts: the rows' integers followed by the rowid, and then each column's name and declared type.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ def is_possible(connection: BaseConnection, statement: Statement) -> bool:
 async def commit(
     connection: BaseConnection, call: Call, mark: Mark, deadline_seconds: float, limit_seconds: float
 ) -> wire.Result:
-    """Commit the statement in one round trip, and return what its mark holds. An error leaves no transaction open.
+    """Commit the statement in one round trip, and return its mark's contents. An error leaves no transaction open.
 
-    The node ends a statement that runs for `limit_seconds`, unless that is 0. If the counts have the flag
-    `marking.UNCHANGED`, call `confirm_unchanged` next.
+    The node aborts the statement after `limit_seconds`, unless that is 0. If the counts have the `marking.UNCHANGED`
+    flag, call `confirm_unchanged` next.
     """
     returning = call.statement.returning
     mark_sql = mark.insert(
@@ -67,7 +67,7 @@ async def _commit_returning(
 
 
 async def confirm_unchanged(route: Route[Any], connection: BaseConnection, counts: wire.Result) -> wire.Result:
-    """Return what the mark of a write would hold that has changed nothing. Raises the errors of a query.
+    """Confirm a write that changed nothing, and return what its mark would contain. Raises the errors of a query.
 
     No majority has seen that write, so a deposed leader may have answered it. A confirmed query on the same connection
     rules that out, because a node that steps down closes the connection's database.
@@ -80,14 +80,14 @@ async def confirm_unchanged(route: Route[Any], connection: BaseConnection, count
 
 
 def _without_last_comment(sql: str) -> str:
-    """A comment without an end would swallow the mark."""
+    """Strip trailing comments, because an unterminated one would swallow the mark."""
     if "--" not in sql and "/*" not in sql:
         return sql
     return sql[: tokens.split(sql)[-1].end]
 
 
 def read_result(statement: Statement, marked: wire.Result) -> Result:
-    """Return the statement's result from what its mark holds."""
+    """Decode the statement's result from the contents of its mark."""
     outcome: object = marked.last_insert_id
     if not isinstance(outcome, bytes):
         return Result.of(statement, marked)

@@ -3,7 +3,8 @@
 A process is attached while it has an open `ReplicaClient`. A query that finds none goes to the leader, and wakes the
 thread, which attaches for later queries. The thread detaches when the replica is withdrawn, or is no longer used.
 
-Only the first attempt is waited for. Until then, a query would need new connections to the leader and to the voters.
+Queries wait only for the first attempt, because until then they would need new connections to the leader and the
+voters.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from dbaccessor.state.hint_socket import LeaderHasBuild, Question, WhoLeads
 from dbaccessor.status import LocalReads, Status
 from dbaccessor.support import decoding
 
-log = logging.getLogger("dbaccessor.localreads.reader")  # The manual names the parent logger.
+log = logging.getLogger("dbaccessor.localreads.reader")  # The manual documents the parent logger.
 
 # The pause after an attempt to attach doubles, as long as queries keep asking for another attempt.
 _MIN_PAUSE_SECONDS: Final = 0.1
@@ -55,7 +56,7 @@ class Attachment:
 
     - `state`: whether the process is attached, or why it is not. Each attempt to attach stores a new object here.
     - `client_with_same_build`: the last ReplicaClient whose leader had the same build of SQLite as this process
-    - `used_at`: when a query last used the replica, on the clock of `time.monotonic`. The reader sets it.
+    - `used_at`: the `time.monotonic` time at which a query last used the replica. The reader sets it.
 
     The thread calls `on_detach` after it has closed a ReplicaClient.
     """
@@ -71,11 +72,12 @@ class Attachment:
         self._pid = os.getpid()
         self._replica_client: ReplicaClient | None = None
         self._closed = threading.Event()
-        # An item wakes the thread, and says whether to attach. This is a queue, because an Event would stay locked
-        # forever if a signal handler raised an exception inside its `set`.
+        # Each item wakes the thread, and indicates whether to attach. This is a queue, because an Event would stay
+        # locked forever if a signal handler raised an exception inside its `set`.
         self._wakeups: queue.SimpleQueue[bool] = queue.SimpleQueue()
         self._wakeups.put(True)
-        # The lock is held during the first attempt. The flag counts, because an interrupted waiter may keep the lock.
+        # The lock is held during the first attempt. The flag is authoritative, because an interrupted waiter may leave
+        # the lock held.
         self._is_first_attempt = True
         self._first_attempt = threading.Lock()
         self._first_attempt.acquire()
@@ -92,7 +94,7 @@ class Attachment:
         return None
 
     def wait_for_first_attempt(self, seconds: float) -> None:
-        """Return when the first attempt to attach has ended, or after so many seconds. Only early callers wait."""
+        """Wait up to `seconds` for the first attempt to attach. Later callers return immediately."""
         if self._is_first_attempt:
             if self._first_attempt.acquire(timeout=max(0.0, min(seconds, _FIRST_ATTEMPT_SECONDS))):
                 self._first_attempt.release()
@@ -110,17 +112,17 @@ class Attachment:
         pause_seconds = _MIN_PAUSE_SECONDS
         while not self._closed.is_set():
             try:
-                is_wanted = self._wakeups.get(timeout=_CHECK_SECONDS)
+                is_requested = self._wakeups.get(timeout=_CHECK_SECONDS)
             except queue.Empty:
-                is_wanted = False
+                is_requested = False
             loop_thread.stay_in(self._pid)
             if self._should_detach():
                 self._detach()
-            if is_wanted and self._replica_client is None and not self._closed.is_set():
+            if is_requested and self._replica_client is None and not self._closed.is_set():
                 self.state = self._attach()
                 self._closed.wait(pause_seconds)
                 loop_thread.stay_in(self._pid)
-            pause_seconds = min(2 * pause_seconds, _MAX_PAUSE_SECONDS) if is_wanted else _MIN_PAUSE_SECONDS
+            pause_seconds = min(2 * pause_seconds, _MAX_PAUSE_SECONDS) if is_requested else _MIN_PAUSE_SECONDS
         self._detach()
 
     def _make_first_attempt(self) -> None:
@@ -151,7 +153,7 @@ class Attachment:
     def _attach(self) -> LocalReads:
         """Try to open a ReplicaClient, and return the new `state`."""
         if forks.WATCH.has_inherited_connection:
-            warn_once(_FORKED)  # The member does not know of this, so its status cannot show it.
+            warn_once(_FORKED)  # The member is unaware of this, so its status cannot show it.
             return LocalReads(on=False, reason=_FORKED, lasting=True)
         try:
             replica_client = ReplicaClient(self._state_dir, self._client.connector.dialer)
@@ -180,7 +182,7 @@ class Attachment:
         return self._client.call(lambda: self._client.connector.is_confirmed_by_member(question, deadline=deadline))
 
     def _has_leaders_build(self) -> bool:
-        """Return whether the leader has the same build of SQLite as this process, and log a warning if it has not."""
+        """Return whether the leader has the same SQLite build as this process, and log a warning if not."""
         if self._is_confirmed_by_member(LeaderHasBuild(self._build)):
             return True
         session = Session(self._client, CONTROLLER, _LEADER_LIMITS, foreign_keys=False)
@@ -196,15 +198,15 @@ class Attachment:
     def _explain_missing_offer(self, error: OSError) -> LocalReads:
         """Return why the applier cannot be reached. The member's status usually has a better reason than `error`."""
         with contextlib.suppress(OSError, msgspec.DecodeError):
-            reported = decoding.from_json(status_socket.ask(self._state_dir), Status).local_reads
-            if reported is None:
+            reported_state = decoding.from_json(status_socket.ask(self._state_dir), Status).local_reads
+            if reported_state is None:
                 return LocalReads(on=False, reason=f"the member in {self._state_dir} has no replica", lasting=True)
-            if not reported.on:
-                return reported
+            if not reported_state.on:
+                return reported_state
         return LocalReads(on=False, reason=f"the replica in {self._state_dir} cannot be reached: {error}")
 
 
 @functools.lru_cache(256)
 def warn_once(problem: str) -> None:
-    """Log why reads are not local. The cache suppresses a repetition of the same text."""
+    """Log why reads are not local. The cache suppresses repeated messages."""
     log.warning("sending reads to the leader: %s", problem)

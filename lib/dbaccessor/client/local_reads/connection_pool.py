@@ -16,14 +16,14 @@ from dbaccessor.support import interruptions
 
 _MAX_IDLE: Final = 16
 
-# A query can reuse a connection only if all of these are equal: the client, which stands for one offered replica, the
+# A query can reuse a connection only if all of these match: the client (which identifies one offered replica), the
 # database, the program's own functions, and the frameworks whose functions are loaded.
 _Key = tuple[ReplicaClient, str, Definitions, tuple[str, ...]]
 _C = TypeVar("_C", bound=forks.Connection)
 
 
 class PooledConnection(NamedTuple, Generic[_C]):
-    """A connection, with what the pool must know to reuse it.
+    """A connection, with the information that the pool needs to reuse it.
 
     `verified_stamp` is the stamp that the file had when the applier last confirmed it, and None before the first time.
     """
@@ -37,7 +37,7 @@ class PooledConnection(NamedTuple, Generic[_C]):
 
 
 class ConnectionPool(Generic[_C]):
-    """The idle connections of one kind. Thread-safe. A query never waits: the pool calls `open_connection` instead."""
+    """A thread-safe pool of idle connections. If none matches, it calls `open_connection` instead of waiting."""
 
     def __init__(self, open_connection: Callable[[Path, Definitions], _C]) -> None:
         self._open_connection = open_connection
@@ -100,7 +100,7 @@ class ConnectionPool(Generic[_C]):
 def _verify_files(pooled: PooledConnection[_C]) -> PooledConnection[_C] | None:
     """Return the connection with its current stamp, or None if another program may have changed its files.
 
-    A checkpoint changes the stamp too. Only the applier knows whether it has made a change itself, so it is asked.
+    A checkpoint changes the stamp too, so this asks the applier whether it made the change itself.
     """
     try:
         stamp = shared_state.stamp_of(pooled.path)

@@ -27,7 +27,7 @@ from dbaccessor.sql.rows import Row, Rows, named
 from dbaccessor.support import blocking
 
 _THREADS: Final = 8
-# These are upper bounds for the size of a value in the leader's answer.
+# Upper bounds for the size of a value in the leader's response.
 _MAX_VALUE_OVERHEAD_BYTES: Final = 17
 _MAX_CHARACTER_BYTES: Final = 4
 
@@ -102,11 +102,11 @@ class LocalDatabase(Database):
         statement = statements.read(sql)
         values = statement.bind(params)
         moment = self._required_moment()
-        ends_at = freshness.now() + retry.left(deadline)  # The thread cannot use the event loop's clock.
+        thread_deadline = freshness.now() + retry.left(deadline)  # The thread cannot use the event loop's clock.
         cancelled = asyncio.Event()
 
         def read_in_thread() -> Rows | None:
-            seconds_left = ends_at - freshness.now()
+            seconds_left = thread_deadline - freshness.now()
             query = LocalQuery(statement, values, timeout_seconds=seconds_left, is_cancelled=cancelled.is_set)
             rows = self._reader.read(self.name, query, moment)
             if rows is not None and fetch_all:
@@ -121,7 +121,7 @@ class LocalDatabase(Database):
             raise
 
     def _required_moment(self) -> float:
-        """Return the moment up to which a read that begins now must see all commits."""
+        """Return the time up to which a read that starts now must see all commits."""
         if self._committers or self._is_watched:
             # A GroupCommit or a Watch shows the program data from the leader, without updating `_used_leader_at`.
             # A read that is allowed to be stale could then see older data than the program already has.
@@ -138,8 +138,8 @@ def _parts_of(rows: Rows) -> Iterator[Part]:
 def _fetch_all(rows: Rows) -> Rows | None:
     """Return the whole result, or None if it may exceed the size limit of `read`.
 
-    The limit applies to the size of the leader's answer, which can only be estimated here. In case of doubt, the leader
-    runs the query, so that the same queries are refused with and without a replica.
+    The limit applies to the size of the leader's response, which can only be estimated here. If in doubt, the leader
+    runs the query, so that the same queries are rejected with and without a replica.
     """
     all_rows: list[tuple[Any, ...]] = []
     size_bytes = 0

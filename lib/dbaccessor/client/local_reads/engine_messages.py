@@ -11,10 +11,10 @@ from dbaccessor.client.local_reads.queries import PartWithInvalidText
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
-# msgspec raises one of these for a text that is not UTF-8. Which one depends on its version.
+# msgspec raises one of these, depending on its version, for text that is not valid UTF-8.
 INVALID_TEXT_ERRORS: Final = (UnicodeDecodeError, msgspec.DecodeError)
 _PLAIN_TYPES: Final = frozenset({int, float, str, bytes, type(None)})
-# The engine encodes every text as MessagePack's "str 32": this byte, four bytes of length, and then the text.
+# The engine encodes every string as MessagePack's "str 32": this byte, a four-byte length, and then the text.
 _TEXT_TAG: Final = 0xDB
 _TEXT_HEADER_BYTES: Final = 5
 
@@ -64,7 +64,7 @@ def to_plain_value(value: Any) -> Value:
 
 
 def _decode_result_with_invalid_text(output: bytes) -> tuple[PartWithInvalidText, tuple[str, ...]]:
-    """Decode the values one by one. That is slow, but one invalid text then does not spoil the others."""
+    """Decode the values one at a time. This is slow, but keeps one invalid string from affecting the others."""
     raw_rows, raw_names = _split_result(output)
     rows = PartWithInvalidText([tuple(map(_decode_value, raw_row)) for raw_row in raw_rows])
     names = [bytes(raw_name)[_TEXT_HEADER_BYTES:].decode(errors="replace") for raw_name in raw_names]

@@ -1,7 +1,7 @@
 """A SQLite connection through the engine's library, so that a local read runs on the same build as the leader.
 
 This module calls the C functions in engine/src/local_query.c, which also describes their messages. Each call releases
-the GIL. When SQLite needs a callback, the C code sends a question back to Python, and `_Callbacks` answers it.
+the GIL. When SQLite needs a callback, the C code sends a request back to Python, and `_Callbacks` handles it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
-# What a question of the engine is about: `enum topic` in the C file.
+# The types of callback request: `enum topic` in the C file.
 _PROGRESS, _AUTHORIZE, _COMPARE, _CALL, _STEP, _INVERSE, _VALUE, _FINALIZE = range(8)
 # What a program can define: `enum kind` in the C file.
 _FUNCTION, _DETERMINISTIC_FUNCTION, _AGGREGATE, _WINDOW_FUNCTION, _COLLATION = range(5)
@@ -48,7 +48,7 @@ def load(path: str) -> ctypes.CDLL | None:
     """Return the library at `path`, or None if it is missing or is not the engine."""
     try:
         engine = ctypes.CDLL(path)
-        # The defaults of ctypes fit all other results and arguments.
+        # The ctypes defaults are correct for all other results and arguments.
         engine.dbaccessor_query_message.restype = c_char_p
     except (OSError, AttributeError) as error:
         interruptions.pass_on(error)
@@ -160,11 +160,11 @@ class EngineSqlite:
 
 
 class _Callbacks:
-    """Answers the questions that the engine asks during a query: those for the Guard, and calls of SQL functions.
+    """Handles the engine's callbacks during a query: Guard checks and calls to SQL functions.
 
-    This object does not refer to its connection. Without that cycle, a dropped connection closes at once.
+    This object does not refer to its connection. With no reference cycle, a dropped connection closes immediately.
 
-    - `error`: the exception that has prevented an answer. The connection raises it when the C function has returned.
+    - `error`: the exception that a callback raised. The connection re-raises it when the C function returns.
     - `implementations`: the program's functions, aggregate classes and collations. The engine knows their positions.
     - `aggregates`: the instances of aggregate classes, by the engine's number for the group of rows that each computes
     """
@@ -179,7 +179,7 @@ class _Callbacks:
         handle.ask = _AskFunction(server.send)
 
     def _serve(self, handle: _Handle) -> Generator[None, int]:
-        """Receive the size of each question, and put the answer into the handle. No answer ends the query.
+        """Receive the size of each request, and put the response in the handle. A missing response aborts the query.
 
         This is a generator, because ctypes discards any exception that leaves a callback, even a KeyboardInterrupt. A
         signal handler can raise before the first line of a function. A generator resumes inside its `try` instead.
@@ -189,7 +189,7 @@ class _Callbacks:
                 size = yield
                 try:
                     handle.answer = self._answer(handle.output[:size])
-                except (errors.DbAccessorError, sqlite3.Error) as error:  # The connection stays in use after these.
+                except (errors.DbAccessorError, sqlite3.Error) as error:  # The connection remains usable.
                     self.error = error
                     handle.answer = None
         except GeneratorExit:
@@ -232,7 +232,7 @@ class _Callbacks:
         self, topic: int, aggregate_class: Callable[[], object], group: int, arguments: list[Value]
     ) -> bytes:
         """Call one method of a group's aggregate, and create the aggregate first if the group is new."""
-        # These two describe the current step for the error message, in the words of sqlite3.
+        # These describe the current step for the error message, using sqlite3's wording.
         method = "__init__"
         problem = "raised error"
         try:

@@ -1,8 +1,8 @@
 """Runs a query with the program's own SQL functions in a cluster that has too few voters for replicas.
 
-The leader cannot run such a query, because the functions exist only in the program. So each query fetches a copy of the
-whole database from the leader, and runs on that. This is acceptable because a cluster of one or two members is usually
-on a developer's computer, where databases are small.
+The leader cannot run such a query, because the functions exist only in the program. Instead, each query fetches a copy
+of the whole database from the leader and runs on that. This is acceptable because a cluster of one or two members is
+usually on a developer's computer, where databases are small.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dbaccessor.dqlite.protocol.wire import Role
 from dbaccessor.sql.rows import Rows
 from dbaccessor.support import interruptions
 
-# The leader's node answers no other request while it copies a database, which takes about a second for each GB.
+# The leader's node serves no other request while it copies a database, which takes about a second per GB.
 MAX_BYTES = 256 << 20
 # For a query that the leader could answer instead, a copy is worthwhile only if it takes a few tens of milliseconds.
 MAX_OPTIONAL_BYTES = 4 << 20
@@ -77,10 +77,10 @@ async def _fetch_if_cluster_is_small(route: SessionRoute, path: Path, max_bytes:
 
 async def _measure_bytes(route: SessionRoute, leader: SyncConnection, deadline: float) -> int:
     # This read also confirms that the node still leads. So the copy has every commit from before the query began.
-    size = await route.leader_check.run(leader, _SIZE_QUERY, deadline, route.limits.wait_seconds)
-    if isinstance(size, errors.Refused):
-        raise size
-    return int(size.returned.scalar())
+    outcome = await route.leader_check.run(leader, _SIZE_QUERY, deadline, route.limits.wait_seconds)
+    if isinstance(outcome, errors.Refused):
+        raise outcome
+    return int(outcome.returned.scalar())
 
 
 async def _fetch(route: SessionRoute, leader: SyncConnection, path: Path) -> None:

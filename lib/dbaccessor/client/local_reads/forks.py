@@ -1,4 +1,4 @@
-"""Notices whether this process has inherited an open connection to the replica through a fork.
+"""Detects whether this process has inherited an open replica connection through a fork.
 
 A child process does not inherit its parent's POSIX locks. But SQLite keeps one record of the locks for each file, and
 the child does inherit that. All its connections to the file, even new ones, would then rely on locks that it does not
@@ -16,7 +16,7 @@ from typing import Protocol
 
 
 class Connection(Protocol):
-    """What a fork and a pool need of a connection to the replica."""
+    """The interface that fork handling and pools require of a replica connection."""
 
     is_open: bool
 
@@ -28,13 +28,13 @@ class Connection(Protocol):
 
 
 class Pool(Protocol):
-    """What a fork needs of a `ConnectionPool`."""
+    """The interface that fork handling requires of a `ConnectionPool`."""
 
     def close_idle(self) -> None: ...
 
 
 class ForkWatch:
-    """Knows all pools and connections of this process, and checks them at each fork."""
+    """Tracks all pools and connections in this process, and checks them at each fork."""
 
     def __init__(self) -> None:
         self.has_inherited_connection = False

@@ -1,8 +1,8 @@
 """Decides how fresh a local read must be.
 
-The answer is a moment on the clock `now`: the read must see every transaction that was committed before that moment.
-Normally, that is the moment at which the read begins. `read_barrier` and the argument `stale_seconds` allow an earlier
-one, so that several reads can share one request to the leader.
+The result is a time on the `now` clock: the read must see every transaction that committed before it. Normally this is
+the time at which the read starts. `read_barrier` and the `stale_seconds` argument allow an earlier time, so that
+several reads can share one request to the leader.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dbaccessor.client.last_write import now as now
 
 @dataclass
 class _Barrier:
-    """One block of `read_barrier`.
+    """The state of one `read_barrier` block.
 
     A task that is created in the block inherits this object, and may outlive the block. So the end of the block sets
     `began_at` to infinity, which allows no earlier moment.
@@ -34,7 +34,7 @@ _barrier: contextvars.ContextVar[_Barrier | None] = contextvars.ContextVar("dbac
 
 @contextlib.contextmanager
 def read_barrier() -> Iterator[None]:
-    """Let the local reads in this block share one request to the leader. Put it around a web request.
+    """Let the local reads in this block share one request to the leader. Typically used around a web request.
 
     The reads see everything that was committed before the block began, and everything that this process has written.
     The block is not a snapshot: a later read may see newer data than an earlier one.
@@ -52,9 +52,9 @@ one_proof = read_barrier  # This was its name in 0.4.0.
 
 
 def required_moment(stale_seconds: float) -> float:
-    """Return the moment up to which a read that begins now must see all commits.
+    """Return the time up to which a read that starts now must see all commits.
 
-    It never lies before the last write of this process, so a program always reads its own writes.
+    It is never earlier than this process's last write, so a program always reads its own writes.
     """
     moment = now() - stale_seconds
     barrier = _barrier.get()
@@ -64,6 +64,6 @@ def required_moment(stale_seconds: float) -> float:
 
 
 def check_staleness(seconds: object) -> None:
-    """Raise Refused unless `seconds` is a valid value for the argument `stale_seconds`."""
+    """Raise Refused unless `seconds` is a valid value for the `stale_seconds` argument."""
     if not isinstance(seconds, int | float) or isinstance(seconds, bool) or not 0 <= seconds < math.inf:
         raise errors.Refused(f"invalid `stale_seconds` value {repr(seconds)[:60]}: expected a number of seconds, or 0")

@@ -1,7 +1,7 @@
 """Decides what a query on the replica may do, and when it must end.
 
-SQLite asks these questions through two callbacks: the authorizer while it compiles a statement, and the progress
-handler while it runs one. `engine_sqlite` and `dbaccessor.unpatched.python_sqlite` pass both on to a `Guard`.
+SQLite checks both through callbacks: the authorizer while it compiles a statement, and the progress handler while it
+runs one. `engine_sqlite` and `dbaccessor.unpatched.python_sqlite` forward both to a `Guard`.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from dbaccessor import errors
 # SQLite calls the progress handler after this many steps of its virtual machine, which take about a millisecond.
 # The engine also calls it every 10 ms, because a step can take far longer.
 PROGRESS_STEPS: Final = 50_000
-# Connections are shared. An attached database or an open transaction would stay, and affect later queries.
+# Connections are shared, so an attached database or an open transaction would persist and affect later queries.
 _FORBIDDEN_ACTIONS: Final = (sqlite3.SQLITE_ATTACH, sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT)
 # The virtual tables of full-text search read these pragmas themselves.
 _READABLE_PRAGMAS: Final = ("data_version", "page_size")
-# These functions and tables describe a connection, a file or a build of SQLite. The program means the leader's.
+# These functions and tables describe a connection, file or SQLite build, and the program expects the leader's.
 _LEADER_ONLY_NAMES: Final = re.compile(
     r"sqlite_(version|source_id|compileoption_\w+|offset|log|stmt|dbpage|memstat)|fts5_source_id|load_extension"
     r"|(total_)?changes|last_insert_rowid|dbstat|bytecode|tables_used|pragma_\w+"
@@ -33,7 +33,7 @@ _LEADER_ONLY_NAMES: Final = re.compile(
 class Guard:
     """The limits of the query that runs on one connection. The connection sets the attributes before each query.
 
-    - `deadline`: when the query must end, on the clock of `time.monotonic`
+    - `deadline`: the `time.monotonic` time at which the query is aborted
     - `is_cancelled`: returns True once the caller no longer waits for the result
     - `allows_all`: True while the connection runs its own statements, which read the schema
     - `has_compiled`: the guard sets this whenever SQLite compiles a statement, and the connection resets it
@@ -51,7 +51,7 @@ class Guard:
         return self.allows_all or self._allows(action, first, second)
 
     def before_call(self) -> None:
-        """Call this before each SQL function in Python, because those may be slow. Raises what `check_time` raises."""
+        """Check the time before calling a Python SQL function, which may be slow. Raises what `check_time` raises."""
         self.check_time()
 
     def check_time(self) -> None:
@@ -60,7 +60,7 @@ class Guard:
             raise errors.NotReady("the query did not finish in time")
 
     def note_progress(self) -> None:
-        """Do the work of the progress handler. Raises NotReady if the query must end."""
+        """Implement the progress handler. Raises NotReady if the query must be aborted."""
         if "gevent" in sys.modules:
             time.sleep(1e-9)  # Let the other greenlets run. After `sleep(0)`, timers and sockets would still wait.
         self.check_time()

@@ -1,4 +1,4 @@
-"""Chooses the SQLite library with which this process opens the replica: the engine's if it is there, or else Python's.
+"""Chooses the SQLite library that this process uses for the replica: the engine's if available, or else Python's.
 
 A process must use only one library for these files, because POSIX locks belong to the whole process. Two libraries
 would not see each other's locks, and each would drop the other's locks when it closes a file.
@@ -63,7 +63,7 @@ Connect = Callable[[str, float, Guard], Sqlite]
 def chosen() -> Connect:
     """Return the function that opens a connection with this process's library."""
     path = library_file.path()
-    if path != library_file.SONAME:  # The bare name stands for the distribution's libdqlite.
+    if path != library_file.SONAME:  # The bare name means the distribution's libdqlite.
         engine = engine_sqlite.load(path)
         if engine is not None:
             return functools.partial(engine_sqlite.EngineSqlite, engine)
@@ -89,8 +89,8 @@ def reports_declared_types() -> bool:
 
 
 def ensure_temporary_folder(state_dir: Path) -> None:
-    """Do what `temporary_files.fall_back_to` does, and the same for the chosen library, which a node uses too."""
-    if folder := temporary_files.fall_back_to(state_dir):
+    """Call `temporary_files.fall_back_to`, and apply it to the chosen library, which a node also uses."""
+    if directory := temporary_files.fall_back_to(state_dir):
         connect = chosen()
         with contextlib.closing(connect(":memory:", 0, Guard())) as connection:
-            connection.query(temporary_files.pragma(folder))
+            connection.query(temporary_files.pragma(directory))

@@ -1,7 +1,7 @@
-"""The two rules that make a local read linearizable. Pure. docs/contribute/read-proofs.md has the proof.
+"""The two rules that make a local read linearizable, as pure functions. See docs/contribute/read-proofs.md.
 
-One rule says how far the replica may advance in the log. The other says whether the member that answered as the leader
-was still the leader.
+One determines how far the replica may advance in the log. The other determines whether the member that responded as
+leader was still the leader.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ def applied_index(answer: ReadIndex, voters: frozenset[str], position: int) -> i
 
     The leader's commit index always qualifies. So does `answer.needed`, if a majority of the voters has acknowledged
     it. `voters` are those of the replica, whose last entry has the index `position`. They are also the leader's voters
-    only if the replica contains the last change of members.
+    only if the replica contains the last membership change.
     """
     if position < answer.changed:
         return answer.commit

@@ -32,10 +32,10 @@ class LocalQuery(NamedTuple):
     """A statement with its values, and the conditions under which it runs on the replica.
 
     - `timeout_seconds`: how long SQLite may work on it. The program's time between two fetches does not count.
-    - `definitions`: what it needs of the program. The leader lacks these, and so cannot run such a query instead.
+    - `definitions`: the program's functions that it needs. The leader lacks them, so it cannot run such a query.
     - `schema_version`: the version of the schema that the result must come from, None for any
     - `is_cancelled`: returns True once the caller no longer waits for the result
-    - `take_types`: gets the declared types of the result's columns, if the library reports them
+    - `take_types`: called with the declared types of the result's columns, if the library reports them
     """
 
     statement: Statement
@@ -52,14 +52,14 @@ class SchemaMismatch(Exception):
 
 
 class PartWithInvalidText(list[tuple[Any, ...]]):
-    """A part that contains an InvalidText: a text that is not UTF-8.
+    """A part that contains an InvalidText, which is text that is not valid UTF-8.
 
-    The class is only a mark. It saves the cursor from checking every value of all other parts.
+    This is only a marker class. It saves the cursor from checking every value in all other parts.
     """
 
 
 class RowsWithValidText(Rows):
-    """A whole result that contains no InvalidText, so that the cursor need not check its values."""
+    """A complete result that contains no InvalidText, so the cursor need not check its values."""
 
 
 class PartIterator:
@@ -94,13 +94,13 @@ class PartIterator:
 class Streamed(Rows):
     """A result that SQLite is still computing.
 
-    Either iterate over `parts`, or read `rows`, which fetches all parts at once. Both may raise DbAccessorError.
+    Either iterate over `parts`, or read `rows`, which fetches all remaining parts. Both may raise DbAccessorError.
     """
 
     parts: PartIterator
 
     def __init__(self, columns: tuple[str, ...], parts: PartIterator) -> None:
-        vars(self).update(columns=columns, parts=parts)  # Rows is a frozen dataclass, which refuses an assignment.
+        vars(self).update(columns=columns, parts=parts)  # Rows is a frozen dataclass, so it rejects assignment.
 
     @functools.cached_property
     def rows(self) -> tuple[tuple[Any, ...], ...]:
@@ -110,7 +110,7 @@ class Streamed(Rows):
 class OpenResults:
     """The streamed results of a session or a reader, which must end their queries when they close.
 
-    Thread-safe. The references are weak, so a result that the program drops still ends its query at once.
+    Thread-safe. The references are weak, so a result that the program drops still ends its query immediately.
     """
 
     def __init__(self) -> None:
@@ -130,7 +130,7 @@ class OpenResults:
 
 
 def decode_text(data: bytes) -> str | InvalidText:
-    """Return a text value of SQLite, which may contain any bytes."""
+    """Decode a SQLite text value, which may contain arbitrary bytes."""
     try:
         return data.decode()
     except UnicodeDecodeError:

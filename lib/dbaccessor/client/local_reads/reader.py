@@ -27,7 +27,7 @@ from dbaccessor.sql.rows import Rows
 from dbaccessor.status import LocalReads
 from dbaccessor.support import interruptions
 
-log = logging.getLogger("dbaccessor.localreads.reader")  # The manual names the parent logger.
+log = logging.getLogger("dbaccessor.localreads.reader")  # The manual documents the parent logger.
 
 LOCAL_VERBS: Final = ("SELECT", "VALUES")
 # These result codes mean that something is wrong with the replica's files, and not with the query.
@@ -39,7 +39,7 @@ _FILE_ERRORS: Final = (
     sqlite3.SQLITE_CANTOPEN,
     sqlite3.SQLITE_PROTOCOL,
 )
-# A query that fails with one of these is not repeated on the leader, where it would exhaust the memory or disk too.
+# A query that fails with one of these is not retried on the leader, where it would also exhaust memory or disk space.
 _RESOURCE_ERRORS: Final = (sqlite3.SQLITE_TOOBIG, sqlite3.SQLITE_FULL)
 _PRIMARY_CODE_MASK: Final = 0xFF  # An extended result code has its primary code in the lowest byte.
 
@@ -101,7 +101,7 @@ class LocalReader:
             return None
         if not query.definitions:
             # The leader can run this query too, so the replica answers only if it gives exactly the same result.
-            if query.statement.may_yield_nul:  # The leader refuses a text with a NUL character.
+            if query.statement.may_yield_nul:  # The leader rejects text that contains a NUL character.
                 return None
             if replica_client is not attachment.client_with_same_build:
                 return None
@@ -129,7 +129,7 @@ class LocalReader:
             pool.close_idle()
 
     def close(self) -> None:
-        """Detach from the replica, and end the queries whose rows are not all fetched."""
+        """Detach from the replica, and end the queries that still have unfetched rows."""
         self._attachment.close()
         self._open_results.close()
 

@@ -1,8 +1,8 @@
-"""Finds out whether the replica is current, by asking the leader, other voters, and this machine's applier.
+"""Determines whether the replica is current, by asking the leader, other voters and the local applier.
 
-The leader says up to which index it has committed its log. A majority of the voters must confirm that there is no newer
-leader. The leader and this machine's member count towards that majority, and the other voters that it needs are called
-witnesses. If the replica is behind the leader's index, the applier is asked to advance it.
+The leader reports its commit index, and a majority of the voters must confirm that there is no newer leader. The leader
+and the local member count towards that majority. The additional confirming voters are called *witnesses*. If the
+replica is behind the leader's index, the applier is asked to advance it.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from dbaccessor.state import unix_sockets
 from dbaccessor.support import decoding, interruptions
 
 _OFFER_SECONDS: Final = 3.0
-# If the applier needs longer for an answer, it is applying a large transaction. The leader then runs the query sooner.
+# If the applier takes longer to respond, it is applying a large transaction, and the leader can run the query sooner.
 APPLIER_SECONDS: Final = 0.2
 # This timeout is long, because giving up means new connections, which would only add to a busy leader's work.
 _LEADER_SECONDS: Final = 3.0
@@ -49,15 +49,15 @@ _decode_read_index = functools.lru_cache(4)(ReadIndex.decode)
 class ReplicaClient:
     """A process's connections to the applier, to the leader and to the witnesses. Thread-safe.
 
-    A client serves one Offer of the applier, and one leader. It closes after any error, and is never used again,
-    because a late answer must not be taken for the answer to a later request. `folder` has the replica's files.
+    A client serves one applier Offer and one leader. After any error it closes permanently, because a late response
+    must not be mistaken for the response to a later request. `folder` contains the replica's files.
     """
 
     def __init__(self, state_dir: Path, dialer: Dialer) -> None:
         """Connect to the applier, and receive its Offer. Call `dial` next. Raises OSError."""
         self.is_closed = False
         self._dialer = dialer
-        self._caller = dialer.caller  # It has the cluster and the epoch in which the connections were opened.
+        self._caller = dialer.caller  # The cluster and epoch in which the connections were opened.
         self._lock = threading.RLock()  # A signal handler may run a query while its own thread holds the lock.
         self._is_exchanging = False
         self._leader: Stream
@@ -65,14 +65,14 @@ class ReplicaClient:
         self._witnesses: dict[str, Stream] = {}
         self._applier_owes_answer = False
         self._fresh_at = -math.inf  # The replica has everything that was committed before this moment.
-        home = state_dir / shared_state.FOLDER
+        replica_dir = state_dir / shared_state.FOLDER
         with contextlib.ExitStack() as sockets:
             self._applier_socket = sockets.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET))
-            unix_sockets.connect(self._applier_socket, home, shared_state.SOCKET, _OFFER_SECONDS)
+            unix_sockets.connect(self._applier_socket, replica_dir, shared_state.SOCKET, _OFFER_SECONDS)
             self._offer, self._shared = _receive_offer(self._applier_socket)
             self._applier = Stream(self._applier_socket)
             self._sockets = sockets.pop_all()
-        self.folder = home / self._offer.folder
+        self.folder = replica_dir / self._offer.folder
 
     def dial(self, leader: str) -> None:
         """Connect to the leader, and to as many witnesses as a majority needs. Call this once. Raises OSError."""
@@ -101,11 +101,11 @@ class ReplicaClient:
         return self._exchange(self._is_applier_connected)
 
     def is_member_silent(self) -> bool:
-        """Return whether the applier still owes an answer that was given up on. It is busy then, or frozen."""
+        """Return whether a request to the applier has timed out and is still unanswered, so it is busy or frozen."""
         return self._applier_owes_answer and self.is_offered() and self._applier_owes_answer
 
     def knows_term(self, term: int) -> bool:
-        """Return whether this is the newest term that this machine's member has shown. That is a sign, and no proof."""
+        """Return whether this is the newest term that the local member has published. This is a hint, not a proof."""
         return self._shared.newest_term == term
 
     def is_fresh(self, moment: float) -> bool:
@@ -144,8 +144,8 @@ class ReplicaClient:
     ) -> bool:
         """Return whether the replica has reached `index`, and a majority confirms the node that leads in `term`.
 
-        The leader must have committed `index`, and no change of members after it. The confirmation holds for any moment
-        before `ask_witnesses` gave `witness_terms`, and before the leader was asked.
+        The leader must have committed `index`, and no later membership change. The confirmation is valid for any time
+        before `ask_witnesses` collected `witness_terms` and before the leader was asked.
         """
 
         def ask() -> bool:
@@ -213,7 +213,7 @@ class ReplicaClient:
     def _read_local_term(self) -> int:
         """Return the newest term that this machine's member knows. Raises Disconnected."""
         # The order of these two checks matters. A term in shared memory is current only if the member's process was
-        # still running after it was read, because the next process of the member would not update that memory.
+        # still running after it was read, because the member's next process would not update that memory.
         local_term = self._shared.newest_term
         if local_term < 0 or not self._is_applier_connected():
             raise Disconnected(_WITHDRAWN)
@@ -242,7 +242,7 @@ class ReplicaClient:
     def _is_applier_connected(self) -> bool:
         """Return whether the applier's end of the socket is still open. This also discards a late answer.
 
-        The applier sends nothing unasked, so a read from an open socket would block. This method reads instead of
+        The applier only sends responses, so a read from an open socket would block. This method reads instead of
         calling `select`, because gevent replaces `select` with a function that waits.
         """
         try:
@@ -254,7 +254,7 @@ class ReplicaClient:
         return False
 
     def _ask_applier(self, request: bytes, wait_seconds: float | None = None) -> bool:
-        """Return whether the applier answers YES in time. While it owes an earlier answer, it gets no new request."""
+        """Return whether the applier responds with YES in time. Sends nothing while a response is pending."""
         if self._applier_owes_answer:
             return False
         self._applier.send_at_once(request)
@@ -268,8 +268,8 @@ class ReplicaClient:
         return proof.can_confirm(members, self._offer.voters)
 
     def _open_stream(self, member: str, purpose: Purpose) -> Stream:
-        connected = dialing.open_socket(self._dialer, self._caller, member, purpose)
-        return Stream(self._sockets.enter_context(connected))
+        connected_socket = dialing.open_socket(self._dialer, self._caller, member, purpose)
+        return Stream(self._sockets.enter_context(connected_socket))
 
     def _close_sockets(self) -> None:
         self.is_closed = True

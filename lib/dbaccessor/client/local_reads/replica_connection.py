@@ -34,7 +34,7 @@ from dbaccessor.sql.rows import Rows
 from dbaccessor.support import interruptions
 
 _BUSY_SECONDS: Final = 0.1
-# libdqlite converts the values of columns of these types, and SQLite does not (`dbaccessor.sql.column_types`).
+# libdqlite converts the values of columns of these types, but SQLite does not (`dbaccessor.sql.column_types`).
 FIND_CONVERTED_COLUMNS: Final = (
     "SELECT 1 FROM sqlite_schema AS s, pragma_table_xinfo(s.name) AS c"
     " WHERE s.type = 'table' AND s.rootpage AND upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP')"
@@ -52,7 +52,7 @@ class ReplicaConnection:
     `connect` is the SQLite library to use. The constructor raises sqlite3.Error.
     """
 
-    is_between_statements = False  # Outside its pool, it has a query.
+    is_between_statements = False  # It is always running a query while it is out of its pool.
 
     def __init__(self, connect: Connect, path: Path, definitions: Definitions = ()) -> None:
         self.is_open = True
@@ -116,7 +116,7 @@ class ReplicaConnection:
         return Streamed(columns, PartIterator(parts))
 
     def _stream(self, part: Part, seconds_left: float, release: Callable[[], None]) -> Generator[Part]:
-        """Yield an empty part, which `run` takes. Then yield `part` and all that follow it."""
+        """Yield an empty part, which `run` consumes, and then `part` and the remaining parts."""
         try:
             _streaming.add(self)
             yield ()

@@ -20,9 +20,9 @@ from dbaccessor.sql.values import Value
 
 _RETRY_SECONDS: Final = 0.002
 _RECOUNT_SECONDS: Final = 0.05  # The pause between attempts that ask the leader for its voters.
-# A query that the leader could answer instead waits only this long for the replica.
+# A query that the leader could run instead waits only this long for the replica.
 _SHORT_WAIT_SECONDS: Final = 2.0
-# `statements.read` would refuse the internal function in this query. So it parses a stand-in, which also has one
+# `statements.read` would reject the internal function in this query, so it parses a placeholder that also has one
 # parameter and three columns.
 _TYPES_STATEMENT: Final = dataclasses.replace(statements.read("SELECT ?, 1, 2"), sql=wide_rows.TYPES_QUERY)
 
@@ -40,7 +40,7 @@ class LocalSession(Session):
         """Whether the program has defined functions, aggregates or collations, which the leader lacks."""
         self._stale_seconds = stale_seconds
         self._open_results = OpenResults()
-        self._has_waited_in_vain = False
+        self._has_timed_out = False
         # When this session's last statement on the leader ended. A later read must not see older data than that did.
         self._used_leader_at = -math.inf
 
@@ -58,7 +58,7 @@ class LocalSession(Session):
             self._used_leader_at = freshness.now()
 
     def close_results(self) -> None:
-        """End the queries whose rows are not all fetched."""
+        """End the queries that still have unfetched rows."""
         self._open_results.close()
 
     def run_here(
@@ -74,9 +74,10 @@ class LocalSession(Session):
         If the replica is not ready, this method waits for it, and raises NotReady after the session's `wait_seconds`.
         If waiting would not help, it returns the reason instead of a result.
 
-        `leader_sql` is a query with the same declared types that the leader can compile. `substitute` is one that the
-        leader may run instead. With it, the wait is short, happens once for each outage, and ends with a reason. And a
-        cluster without replicas copies only a small database: for a larger one, this method raises Refused.
+        `leader_sql` is a query with the same declared types that the leader can compile. `substitute` is a query that
+        the leader may run instead. If it is given, the wait is short, happens once per outage, and ends by returning a
+        reason. A cluster without replicas then copies only a small database, and this method raises Refused for a
+        larger one.
         """
         if statement.verb not in LOCAL_VERBS:
             return f"{statement.verb} runs on the leader"
@@ -88,7 +89,7 @@ class LocalSession(Session):
         max_copy_bytes = fetched_copy.MAX_BYTES
         if substitute is not None:
             max_copy_bytes = fetched_copy.MAX_OPTIONAL_BYTES
-            wait_seconds = 0 if self._has_waited_in_vain else min(wait_seconds, _SHORT_WAIT_SECONDS)
+            wait_seconds = 0 if self._has_timed_out else min(wait_seconds, _SHORT_WAIT_SECONDS)
         deadline = time.monotonic() + wait_seconds
         state_at_start = self.reader.state
         while True:
@@ -97,7 +98,7 @@ class LocalSession(Session):
             if result is None and state.lasting:
                 result = self._read_fetched_copy(query, leader_sql, max_copy_bytes)
             if result is not None:
-                self._has_waited_in_vain = False
+                self._has_timed_out = False
                 return result
             # `lasting` means that waiting does not help, unless the state is outdated. `state_at_start` may be, and
             # each later attempt to attach yields a new object. A count of too few voters is certainly outdated here:
@@ -107,7 +108,7 @@ class LocalSession(Session):
                 return f"local reads are unavailable: {state.reason}"
             if time.monotonic() >= deadline:
                 reason = state.reason or f"it is lagging, or does not have database {self._database}"
-                self._has_waited_in_vain = True
+                self._has_timed_out = True
                 if substitute is not None:
                     return reason
                 raise errors.NotReady(f"this query needs the replica, which is not ready: {reason}")
@@ -141,7 +142,7 @@ class LocalSession(Session):
         return self._make_result(query.statement, rows, types)
 
     def _with_types(self, query: LocalQuery, leader_sql: str, types: list[str]) -> LocalQuery:
-        """Return a query after which `types` has the declared types of its columns.
+        """Return a query that fills `types` with the declared types of its columns.
 
         Python's sqlite3 does not report them, so with that library the leader does. Its answer is valid for one version
         of the schema, which the query then requires.

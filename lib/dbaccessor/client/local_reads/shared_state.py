@@ -1,6 +1,6 @@
 """The protocol between the applier, which writes the replica, and the programs of its machine, which read it.
 
-Both sides share a folder in the state directory. It contains the replica's files, and a Unix socket on which the
+Both sides share a subdirectory of the state directory. It contains the replica's files, and a Unix socket on which the
 applier listens. A program that connects gets an `Offer`, with the file descriptor of a `SharedState`. The program can
 then send two kinds of request, and the applier answers each with YES or NO.
 
@@ -24,18 +24,19 @@ FOLDER: Final = "read-copy"
 SOCKET: Final = "keeper-1.socket"  # The number is the version of this protocol.
 MAX_MESSAGE_BYTES: Final = 1 << 16
 
-# The first request asks the applier to advance the replica. It has this mark, a term, and a log index that the leader
-# of this term has applied. The answer is always YES: only `SharedState.position` tells how far the replica has come.
+# The first request asks the applier to advance the replica. It consists of this prefix, a term, and a log index that
+# the leader of that term has applied. The response is always YES, and only `SharedState.position` shows how far the
+# replica has advanced.
 ADVANCE_MARK: Final = b">"
 ADVANCE: Final = struct.Struct("<cQQ")
-# The second request asks whether the files of a database are intact. It has this mark, and then the database's name.
+# The second request asks whether a database's files are intact. It consists of this prefix and the database name.
 CHECK_MARK: Final = b"?"
 YES: Final = b"y"
 NO: Final = b"n"
-# A member's reason for offering no replica begins with these words while it counts too few voters.
+# A member's reason for not offering a replica starts with this text if there are too few voters.
 TOO_FEW_VOTERS: Final = "they need 3 voters"
 
-# The shared memory consists of two words of 64 bits.
+# The shared memory consists of two 64-bit words.
 _POSITION_WORD: Final = 0
 _TERM_WORD: Final = 1  # It holds the term plus one, so that 0 can stand for a stopped node.
 _STATE_BYTES: Final = 16
@@ -48,7 +49,7 @@ Stamp = tuple[int, int]
 class Offer(msgspec.Struct, frozen=True):
     """The applier's description of the replica that programs may read.
 
-    - `folder`: the subfolder of FOLDER that has the files
+    - `folder`: the subdirectory of FOLDER that contains the files
     - `cluster_uuid`, `epoch` and `name`: the identity of the node from whose log the replica is built
     - `voters`: the names of the cluster's voters. The applier withdraws the offer before they change.
     """
@@ -61,7 +62,7 @@ class Offer(msgspec.Struct, frozen=True):
 
 
 def file_of(folder: Path, database: str) -> Path:
-    """Return the SQLite file of a database in the replica's folder."""
+    """Return the path of a database's SQLite file in the replica directory."""
     return folder / f"{database}.sqlite"
 
 
@@ -74,7 +75,7 @@ def stamp_of(path: Path | str) -> Stamp:
 def new_descriptor() -> int:
     """Create the memory for a SharedState, and return its file descriptor.
 
-    The memory has no file on the disk, so neither a reboot nor a full disk can leave wrong values in it.
+    The memory is not backed by a file on disk, so neither a reboot nor a full disk can leave incorrect values in it.
     """
     if hasattr(os, "memfd_create"):
         descriptor = os.memfd_create("dbaccessor-replica")

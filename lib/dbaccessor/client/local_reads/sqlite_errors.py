@@ -8,7 +8,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.support import interruptions
 
-FUNCTION_FAILED: Final = "user-defined function raised exception"  # These are the words of sqlite3.
+FUNCTION_FAILED: Final = "user-defined function raised exception"  # This is sqlite3's wording.
 
 
 def from_code(code: int, message: str) -> sqlite3.Error | MemoryError:

@@ -17,12 +17,12 @@ from dbaccessor.dqlite import library_file
 from dbaccessor.sql.values import Value
 
 # The bits of `State.dependencies`, which engine/sqlite_appendix.c finds in a statement's bytecode.
-DEPENDS_ON_CONNECTION: Final = 1  # A counter of the connection, or its build of SQLite.
+DEPENDS_ON_CONNECTION: Final = 1  # It uses a connection counter, or depends on the SQLite build.
 DEPENDS_ON_HOST: Final = 2  # A function or collation that SQLite itself does not implement.
-DEPENDS_ON_MODULE: Final = 4  # It is a write, and uses a virtual table of another module than FTS5.
+DEPENDS_ON_MODULE: Final = 4  # It writes, and uses a virtual table module other than FTS5.
 DEPENDS_ON_FTS5: Final = 8
 
-# One of the bits of `Recording.used`. The others stand for the time and for chance.
+# One of the bits of `Recording.used`. The others indicate use of the current time and of random values.
 USES_TIME_ZONE: Final = 4
 MAX_RECORDED_BYTES: Final = 64 << 10
 
@@ -90,16 +90,16 @@ class EngineOverlay(EngineSqlite):
         super().__init__(engine, f"{path.as_uri()}?vfs=dbaccessor-overlay", busy_seconds=0, guard=guard)
 
     def note_begin(self) -> None:
-        """Reset `state`. Call this after BEGIN, and after a query that has loaded the present schema."""
+        """Reset `state`. Call this after BEGIN, and after a query that has loaded the current schema."""
         self._check(self._engine.dbaccessor_transaction_begin(self._pointer, self._state_pointer))
 
     def clear_rowid(self) -> None:
         self._check(self._engine.dbaccessor_transaction_clear_rowid(self._pointer))
 
     def run_whole(self, sql: str, values: tuple[Value, ...], max_rows: int) -> tuple[Part, tuple[str, ...]]:
-        """Run a statement to its end, and update `state`. Return its rows, and the names of their columns.
+        """Run a statement to completion, and update `state`. Return its rows and column names.
 
-        Unless `max_rows` is 0, a result with so many rows, or with some hundred KiB, raises NotSupportedError.
+        Unless `max_rows` is 0, raises NotSupportedError if the result reaches that many rows, or a few hundred KiB.
         """
         request = engine_messages.encode_query(sql, values)
         code = self._engine.dbaccessor_transaction_run(self._pointer, self._state_pointer, request, max_rows)

@@ -1,4 +1,4 @@
-"""The requests of a transaction on the replica. No I/O. engine/src/client_transactions.c is the other side."""
+"""Builds the requests that a local transaction sends to the leader (engine/src/client_transactions.c). No I/O."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from dbaccessor.sql.values import Value
 # One request carries at most this much. A longer transaction sends its writes in parts, so that COMMIT stays quick.
 MAX_WRITES: Final = 1000
 MAX_WRITE_BYTES: Final = 1 << 20
-MAX_INPUT_BYTES: Final = 512 << 10  # They travel as one value, which a leader may limit to 1 MiB.
+MAX_INPUT_BYTES: Final = 512 << 10  # Inputs are sent as one value, which a leader may limit to 1 MiB.
 
-# The leader's words for a time that its clock has not reached.
+# The leader's error text for a time that its clock has not reached.
 TIME_AHEAD: Final = "the leader's clock was set back"
 # The leader waits at most 50 ms for its clock to reach a time that the replica has used (engine/src/inputs.c).
 MAX_ADVANCE_MICROSECONDS: Final = 45_000
@@ -42,9 +42,9 @@ class Grant(NamedTuple):
     - `term`: the Raft term in which it leads
     - `log_index`: a committed index. No later entry changes this database or the members.
     - `max_pages`: the size at which the database is full
-    - `build` and `estimates`: digests of its SQLite, and of what its query planner knows (engine/src/digests.h)
-    - `clock_offset`: the microseconds from our monotonic clock to its wall clock, or None if it has not told its time.
-      The grant has taken time to arrive, so this is too low until `correct_clock` has advanced it.
+    - `build` and `estimates`: digests of its SQLite build and its query planner statistics (engine/src/digests.h)
+    - `clock_offset`: the microseconds from our monotonic clock to its wall clock, or None if it did not report its
+      time. The grant took time to arrive, so this is too low until `correct_clock` has advanced it.
     """
 
     term: int
@@ -56,7 +56,7 @@ class Grant(NamedTuple):
 
     @classmethod
     def decode(cls, answer: object, leaders_time: object) -> Grant | None:
-        """Return None if the leader is changing the members, or has answered in a later version's format."""
+        """Decode a grant. Return None if the membership is changing, or if the leader uses a later version's format."""
         if not isinstance(answer, bytes) or len(answer) != _GRANT.size:
             return None
         clock_offset = leaders_time - monotonic_microseconds() if isinstance(leaders_time, int) else None
@@ -80,7 +80,7 @@ class Grant(NamedTuple):
 
 
 def proven_skew(leaders_time: int, asked_at: int) -> int:
-    """Return how far our wall clock is certainly ahead of the leader's, which showed this time after `asked_at`.
+    """Return a lower bound for how far our wall clock is ahead of the leader's, which was read after `asked_at`.
 
     `asked_at` is a monotonic time. All values are microseconds.
     """
@@ -89,16 +89,16 @@ def proven_skew(leaders_time: int, asked_at: int) -> int:
 
 
 def monotonic_microseconds() -> int:
-    """Unlike `time.monotonic`, this is the engine's clock even in a program whose tests replace the time."""
+    """Return the engine's monotonic time. Unlike `time.monotonic`, it is unaffected by tests that mock the clock."""
     return time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
 
 
 class Effect(NamedTuple):
-    """What a write has done on the replica.
+    """The effect of a write on the replica.
 
-    - `digest`: that of all changes since the last request
+    - `digest`: the digest of all changes since the last request
     - `inputs`: the times and random bytes that this write has used (engine/src/inputs.h)
-    - `is_undone`: it has violated a constraint, and has left no change. It may still have set the `rowid`.
+    - `is_undone`: the write violated a constraint and changed nothing. It may still have set the `rowid`.
     """
 
     digest: int
@@ -112,7 +112,7 @@ class UnsentWrites:
 
     def __init__(self) -> None:
         self.latest_time = 0
-        """The latest time that any statement has used, also a query. The leader's clock must have reached it."""
+        """The latest time used by any statement, including queries. The leader's clock must have reached it."""
         self._writes: list[tuple[str, Sequence[Value]]] = []
         self._inputs = bytearray()
         self._bytes = 0
@@ -126,7 +126,7 @@ class UnsentWrites:
         return has_room and len(self._inputs) <= MAX_INPUT_BYTES
 
     def obstacle(self, call: Call) -> str | None:
-        """Return why this call cannot be added."""
+        """Return why this call cannot be added, or None if it can."""
         if not self.has_room_for(call):
             return f"a write and its parameters exceed {MAX_WRITE_BYTES >> 20} MiB"
         if MARKS in call.sql.lower():  # The commit's own mark may then fail, which only the leader can tell.
@@ -143,19 +143,20 @@ class UnsentWrites:
             self._inputs += effect.inputs
             self._bytes += len(call.request)
             return
-        # The leader gets only what the failure does to the counters, which a statement may read after a move.
+        # Send only the failure's effect on the counters, which a statement may read after moving to the leader.
         self._writes.append((counters.CLEAR_CHANGES, ()))
         if effect.rowid is not None:
             self._writes.append((f"SELECT 1 WHERE {counters.FUNCTION}(?)", (effect.rowid,)))
 
     def encode(self, *, commits: bool) -> tuple[str, list[Value]]:
-        """Return statements that repeat the writes, and that fail unless these make the same changes, and their values.
+        """Return SQL that repeats the writes and fails unless they make the same changes, along with its parameters.
 
-        The leader stops a request at its first error. Its functions stand behind WHERE, because they must yield no row.
+        The leader stops a request at its first error. Its functions are called in WHERE clauses, because the statements
+        must not return rows.
         """
         inputs: list[Value] = [bytes(self._inputs), self.latest_time] if self._inputs or self.latest_time else []
         watch = f"{WATCH_FUNCTION}(?, ?)" if inputs else f"{WATCH_FUNCTION}()"
         writes = "".join(f"{sql}\n;" for sql, _ in self._writes)
         sql = f"SELECT 1 WHERE {watch}; {writes} SELECT 1 WHERE {EXPECT_FUNCTION}(?, {commits:d})"
-        values = [value for _, of_write in self._writes for value in of_write]
+        values = [value for _, params in self._writes for value in params]
         return sql, [*inputs, *values, self._digest]

@@ -1,7 +1,7 @@
-"""Runs the statements of one transaction after another on one database of the replica, without changing its files.
+"""Runs successive transactions on one database of the replica, without modifying its files.
 
-If the leader might give another outcome for a statement, that statement raises sqlite3.Error, as if it had failed. The
-overlay may then contain any part of its changes, so the caller must end the transaction here, and go on at the leader.
+If a statement might have a different outcome on the leader, it raises sqlite3.Error as if it had failed. The overlay
+may then contain some of its changes, so the caller must end the local transaction and continue on the leader.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.support import interruptions
 
-# These limits lie far below any that a leader can have. So what succeeds here also succeeds there, and a statement that
-# comes near a limit runs on the leader, which reports the error at once, and not at COMMIT.
+# These limits are far below any that a leader can have, so whatever succeeds here also succeeds there. A statement that
+# approaches a limit runs on the leader, which reports the error immediately instead of at COMMIT.
 MAX_CHANGED_PAGES: Final = 1000  # `PRAGMA cache_spill` would read a multiple of 256 as OFF.
 MAX_CPU_SECONDS: Final = 0.1  # For each query, and for the writes that one request carries.
 _MAX_VALUE_BYTES: Final = 1 << 20
 _MAX_EXPRESSION_DEPTH: Final = 200
 _MAX_TRIGGER_DEPTH: Final = 32
 _MAX_ROWS: Final = 10_000
-_MARK_PAGES: Final = 16  # So many pages must stay free for the commit's mark.
-_SQLITES_LIMIT: Final = -1
+_MARK_PAGES: Final = 16  # This many pages must stay free for the commit mark.
+_DEFAULT_LIMIT: Final = -1
 _YIELD_SECONDS: Final = 0.01
 
 _SETTINGS: Final = (
@@ -63,7 +63,7 @@ class OtherEstimates(sqlite3.NotSupportedError):
 
 
 def obstacle_in(statement: Statement) -> str | None:
-    """Return why the statement must run on the leader, as far as its text tells."""
+    """Return why the statement must run on the leader, judging by its text alone, or None."""
     is_query = statement.verb in ("SELECT", "VALUES")
     if not is_query and not statement.counts_rows and statement.kind is not Kind.SAVEPOINT:
         return f"{statement.verb} runs on the leader"
@@ -73,7 +73,7 @@ def obstacle_in(statement: Statement) -> str | None:
 
 
 class _TransactionGuard(Guard):
-    """A Guard that also permits transactions, and that ends a statement which belongs on the leader."""
+    """A Guard that also permits transactions, and aborts statements that must run on the leader."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -102,8 +102,8 @@ class _TransactionGuard(Guard):
 class Overlay:
     """A connection for the transactions on one database of the replica. Its methods raise sqlite3.Error.
 
-    After an exception of another class than that or DbAccessorError, only `close` may be called. One thread at a time
-    uses an overlay, but another one may call `close_unless_busy`.
+    After any other exception except DbAccessorError, only `close` may be called. Only one thread may use an overlay at
+    a time, but another may call `close_unless_busy`.
     """
 
     def __init__(self, path: Path) -> None:
@@ -131,7 +131,7 @@ class Overlay:
 
     @property
     def effect(self) -> Effect:
-        """What the last write has done. The digest begins with the transaction, or with `note_sent`."""
+        """The effect of the last write. The digest covers changes since the transaction began, or since `note_sent`."""
         state = self._state
         if state.is_undone:
             return Effect(state.changes.digest, is_undone=True, rowid=state.last_rowid if state.has_set_rowid else None)
@@ -165,14 +165,14 @@ class Overlay:
             self.is_open = False
 
     def close_unless_busy(self) -> None:
-        """End a transaction that its program has left open. It would keep the replica's log from being emptied."""
+        """End a transaction that the program has left open, because it would prevent truncating the replica's log."""
         if self._busy.acquire(blocking=False):  # The heartbeat thread calls this, and no signal interrupts that.
             self._sqlite.close()
             self.is_open = False
             self._busy.release()
 
     def begin(self, grant: Grant, *, foreign_keys: bool) -> None:
-        """Begin a transaction on the replica's present state, which must be that of `grant`."""
+        """Begin a transaction on the replica's current state, which must match `grant`."""
         with self._busy:
             self._begin(grant, foreign_keys=foreign_keys)
         if self._has_converted_columns:
@@ -193,7 +193,7 @@ class Overlay:
     ) -> Result:
         """Run a query that uses the program's definitions, and so cannot go to the leader. Also raises DbAccessorError.
 
-        After an error, the transaction goes on if `is_in_transaction`. SQLite calls `is_cancelled` from time to time.
+        After an error, the transaction is still open if `is_in_transaction`. SQLite calls `is_cancelled` periodically.
         """
         self._let_others_run()
         with self._busy:
@@ -204,7 +204,7 @@ class Overlay:
             self._guard.may_call_python = True
             self._guard.deadline = time.monotonic() + timeout_seconds
             self._guard.is_cancelled = is_cancelled
-            self._set_limits(_SQLITES_LIMIT, _SQLITES_LIMIT, _SQLITES_LIMIT)
+            self._set_limits(_DEFAULT_LIMIT, _DEFAULT_LIMIT, _DEFAULT_LIMIT)
             try:
                 rows, columns = self._sqlite.run_whole(query.sql, query.params, max_rows=0)
             finally:
@@ -214,7 +214,7 @@ class Overlay:
             return self._make_result(query.statement, rows, columns)
 
     def note_sent(self) -> None:
-        """Note that the leader has run all writes so far."""
+        """Record that the leader has run all writes so far."""
         self._state.changes.digest = 0
         self._cpu_seconds_left = MAX_CPU_SECONDS
 
@@ -275,13 +275,13 @@ class Overlay:
         return self._make_result(call.statement, rows, columns)
 
     def _let_others_run(self) -> None:
-        """Under gevent, quick statements would never yield, and the heartbeat that keeps the write lock would stop."""
+        """Yield under gevent, where fast statements would otherwise starve the heartbeat that keeps the lock."""
         if time.monotonic() >= self._yield_at:
             self._guard.note_progress()
             self._yield_at = time.monotonic() + _YIELD_SECONDS
 
     def _limit_size(self, max_pages: int) -> None:
-        # SQLite raises a limit that lies below the database's present size.
+        # SQLite increases a limit that is below the database's current size.
         if self._sqlite.query(f"PRAGMA max_page_count = {max(1, max_pages)}")[0][0] > max_pages:
             raise sqlite3.NotSupportedError("the database is nearly full")
 
@@ -311,7 +311,7 @@ class Overlay:
         dependencies = self._state.dependencies
         if may_call_python:
             dependencies &= ~engine_overlay.DEPENDS_ON_HOST
-        if self._recording.has_leaders_clock:  # Otherwise it may have 0.6.0, whose digest covers the index's pages.
+        if self._recording.has_leaders_clock:  # Otherwise it may run 0.6.0, whose digest covers the index's pages.
             dependencies &= ~engine_overlay.DEPENDS_ON_FTS5
         for dependency, obstacle in _OBSTACLES.items():
             if dependencies & dependency:

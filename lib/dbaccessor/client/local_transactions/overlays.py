@@ -1,4 +1,4 @@
-"""Lends the transactions of one process their overlays, once the replica provably has the leader's state."""
+"""Lends overlays to a process's transactions, once the replica is proven to match the leader's state."""
 
 from __future__ import annotations
 
@@ -24,10 +24,11 @@ from dbaccessor.dqlite.protocol.wire import Role
 from dbaccessor.status import LocalReads
 from dbaccessor.support import interruptions
 
-log = logging.getLogger("dbaccessor.localtransactions")  # The manual names this logger.
+log = logging.getLogger("dbaccessor.localtransactions")  # The manual documents this logger.
 
-# The leader cannot run a query that calls the program's own functions. A transaction that may have one is *patient*:
-# it waits for the replica, until so long after that was first missed. Any other transaction goes to the leader at once.
+# The leader cannot run a query that calls the program's own functions. A transaction that may contain one is *patient*:
+# it waits for the replica, until this long after the replica was first found unavailable. Any other transaction goes to
+# the leader immediately.
 _PATIENCE_SECONDS: Final = 5.0
 # Many programs never call the functions that they define. So the wait is shorter until a transaction has called one.
 _FIRST_PATIENCE_SECONDS: Final = 1.0
@@ -45,7 +46,7 @@ class NotYet(sqlite3.NotSupportedError):
 class Overlays:
     """The overlays of one process, on the replica that `reader` is attached to. Thread-safe.
 
-    Where the replica cannot be used, the methods raise sqlite3.Error with the reason.
+    If the replica cannot be used, the methods raise sqlite3.Error with the reason.
     """
 
     def __init__(self, reader: LocalReader) -> None:
@@ -55,7 +56,7 @@ class Overlays:
         self._pool = reader.add_pool(lambda path, _definitions: Overlay(path))
         self._paused_until = -math.inf
         self._inputs_paused_until = -math.inf
-        self._missed_at = math.inf  # Since then, no transaction has found the replica ready.
+        self._missed_at = math.inf  # No transaction has found the replica ready since this time.
 
     def find_replica(self, route: SessionRoute, *, is_patient: bool) -> ReplicaClient:
         """Return the client of the replica. Call this before taking the write lock, because it may wait."""
@@ -67,7 +68,7 @@ class Overlays:
             raise NotYet("the leader and the replica recently disagreed")
         self.reader.wait_for_first_attempt(route.limits.wait_seconds / 2)
         deadline = time.monotonic() + route.limits.wait_seconds / 2
-        outdated = None
+        outdated_state = None
         while (replica_client := self.reader.use_replica()) is None or replica_client.is_member_silent():
             state = self.reader.state
             reason = (
@@ -75,10 +76,10 @@ class Overlays:
             )
             is_gone = not state.on and state is not attachment.DETACHED
             may_wait = is_patient and (self.is_needed or not is_gone)
-            if state.lasting and state is not outdated:
+            if state.lasting and state is not outdated_state:
                 if not (may_wait and _is_outdated(state, route, deadline)):
                     raise sqlite3.NotSupportedError(reason)
-                outdated = state
+                outdated_state = state
             if not may_wait or time.monotonic() >= deadline or not self._wait():
                 raise NotYet(reason)
         return replica_client
@@ -99,9 +100,9 @@ class Overlays:
         *,
         is_patient: bool,
     ) -> None:
-        """Return once the replica has the state of `grant`, and a majority has confirmed the leader that gave it.
+        """Wait until the replica matches `grant`, and a majority has confirmed the leader that issued it.
 
-        The caller has the write lock, so this waits only as long as the member answers.
+        The caller holds the write lock, so this waits only while the member is responding.
         """
         answer_seconds = APPLIER_SECONDS if is_patient else BESIDE_SECONDS
         deadline = time.monotonic() + _PATIENCE_UNDER_LOCK_SECONDS
@@ -136,7 +137,7 @@ class Overlays:
         self._pool.close_idle()
 
     def pause(self, problem: str) -> None:
-        """Leave all transactions to the leader for a while, so that one that the program repeats can succeed."""
+        """Run all transactions on the leader for a while, so that the program's retry can succeed."""
         self._paused_until = time.monotonic() + PAUSE_SECONDS
         log.warning(
             "running transactions on the leader for %g s because it disagrees with the replica: %s",
@@ -145,7 +146,7 @@ class Overlays:
         )
 
     def pause_inputs(self, problem: str) -> None:
-        """Leave the statements that use the time to the leader for a while, because a clock is being corrected."""
+        """Run statements that use the current time on the leader for a while, because a clock is being corrected."""
         self._inputs_paused_until = time.monotonic() + PAUSE_SECONDS
         log.warning(
             "running transactions that use the current time or random values on the leader for %g s: %s",
@@ -168,7 +169,7 @@ class Overlays:
 
 
 def _is_outdated(state: LocalReads, route: SessionRoute, deadline: float) -> bool:
-    """Return whether `state` counts too few voters for replicas, although the leader has enough by now."""
+    """Return whether `state` reports too few voters for replicas, although the leader now has enough."""
     if not state.reason.startswith(shared_state.TOO_FEW_VOTERS):
         return False
     try:

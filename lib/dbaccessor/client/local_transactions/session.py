@@ -27,7 +27,7 @@ class ReplicaSession(LocalSession):
     ) -> None:
         super().__init__(overlays.reader, database, limits, stale_seconds, foreign_keys=foreign_keys)
         self._overlays = overlays
-        # It is noted here before it gets an overlay. So `_clean_up` finds that, wherever an exception has ended a call.
+        # Set before the transaction gets an overlay, so `_clean_up` finds the overlay wherever a call was interrupted.
         self._last_work: ReplicaTransaction | None = None
 
     def run_here(

@@ -1,7 +1,7 @@
 """A transaction that holds the leader's write lock, and runs its statements on the replica for as long as it can.
 
-It keeps the same journal as any other transaction. So after a failover, the next leader replays it in the usual way.
-The coroutines here wait only by blocking.
+It keeps the same journal as any other transaction, so after a failover the next leader replays it in the usual way. The
+coroutines in this module block instead of suspending.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class QueryWithDefinitions(Call):
 
 
 class _Lock(NamedTuple):
-    """What has come with the write lock. `witness_terms` are the newest terms that other voters knew."""
+    """The state obtained along with the write lock. `witness_terms` are the newest terms that other voters knew."""
 
     replica_client: ReplicaClient
     grant: Grant
@@ -58,11 +58,11 @@ class _Lock(NamedTuple):
 
 
 class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
-    """A transaction that begins on the replica, and moves to the leader at most once, and for good.
+    """A transaction that begins on the replica, and may move to the leader once, permanently.
 
-    With `is_patient`, it waits a little for a replica that is not ready. `obstacle` says why it is not on the replica,
-    and `is_obstacle_passing` whether it might run there if the program repeated it. It `has_missed_replica` if it has
-    begun on the leader instead of waiting.
+    With `is_patient`, it waits briefly for a replica that is not ready. `obstacle` is the reason why it is not on the
+    replica, and `is_obstacle_passing` is True if the reason is transient, so that a retry might run there.
+    `has_missed_replica` is True if it began on the leader instead of waiting.
     """
 
     def __init__(self, route: SessionRoute, overlays: Overlays, *, foreign_keys: bool, is_patient: bool) -> None:
@@ -92,7 +92,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     async def replay_on_replica(self) -> None:
         """Give up the write lock, wait for the replica, and replay the statements there, as after a failover.
 
-        Call this if the transaction `has_missed_replica`. If the replica stays away, the leader replays them.
+        Call this if the transaction `has_missed_replica`. If the replica stays unavailable, the leader replays them.
         """
         self.has_missed_replica = False
         if self._journal.entries is None or not self._overlays.is_worth_waiting(self._session_route):
@@ -121,7 +121,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         super().release(close=close)
 
     def close_overlay(self) -> None:
-        """Call this after an exception, which may have left the overlay in any state."""
+        """Close the overlay. Call this after an exception, which may have left it in any state."""
         if (pooled := self._overlay) is not None:
             pooled.connection.close()
             self._overlay = None
@@ -149,13 +149,13 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             return
         await marking.read_anchor(self._route, connection, deadline)
         if connection.anchor is None:
-            await marking.lock(self._route, connection, deadline)  # This creates the table of marks.
+            await marking.lock(self._route, connection, deadline)  # This creates the commit mark table.
             await connection.execute("ROLLBACK", deadline_seconds=self._leader_check.left(deadline))
         with_time = connection.takes_inputs and self._overlays.records_inputs
         if with_time:
             await self._compare_clocks(connection, deadline)
         witness_terms: dict[str, int] = {}
-        replica_client.ask_witnesses(witness_terms)  # This goes before the lock, because a witness may be frozen.
+        replica_client.ask_witnesses(witness_terms)  # Ask before locking, because a witness may be frozen.
         asked_at = leader_requests.monotonic_microseconds()
         answer = await connection.lock_and_query(
             leader_requests.ask_for_grant(with_time=with_time),
@@ -175,7 +175,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             self._lock_for_replica = _Lock(replica_client, grant, witness_terms)
 
     async def _compare_clocks(self, connection: SyncConnection, deadline: float) -> None:
-        """Measure the clock skew now and then. A grant's round trip proves little, as it includes the lock wait."""
+        """Measure the clock skew periodically. A grant's round trip proves little, as it includes the lock wait."""
         asked_at = leader_requests.monotonic_microseconds()
         if connection.clock_compared_at is None or asked_at - connection.clock_compared_at > _CLOCK_CHECK_MICROSECONDS:
             seconds = self._leader_check.left(deadline)
@@ -196,7 +196,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             self.close_overlay()
             self._leave_replica(str(error), is_passing=True)
             self._overlays.close_idle()
-            self._session_route.client.distrust(connection.name)  # New connections load the present statistics.
+            self._session_route.client.distrust(connection.name)  # New connections load the current statistics.
             self._begin_again()
             self._temporary = True
         except sqlite3.Error as error:
@@ -207,13 +207,13 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
                 self._begin_again()  # It then waits without the lock.
 
     def _begin_again(self) -> None:
-        """Have the caller give up the lock, and make another attempt, but only once. No statement has run yet."""
+        """Make the caller release the lock and try again, at most once. No statement has run yet."""
         if not self._has_begun_again:
             self._has_begun_again = True
             raise errors.NotReady(self.obstacle)
 
     def _run_on_replica(self, connection: SyncConnection, call: Call) -> Outcome | None:
-        """Return None if the transaction must go on at the leader, without this call."""
+        """Run a call on the replica. Return None if it was not run, and the transaction must continue on the leader."""
         if (pooled := self._overlay) is None:
             return None
         statement = call.statement
@@ -253,7 +253,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         except sqlite3.Error as error:
             interruptions.pass_on(error)
             outcome = sqlite_errors.to_client_error(error)
-            outcome.__cause__ = error  # That leads to the function's own exception.
+            outcome.__cause__ = error  # This links to the function's own exception.
         except errors.DbAccessorError as error:
             outcome = error
         if not isinstance(outcome, Result | errors.Refused):
@@ -298,7 +298,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         return await super()._run(connection, call)
 
     async def _run_series(self, connection: SyncConnection, calls: Sequence[Call]) -> list[Result] | None:
-        """Stop before a call that fails. The caller then runs it alone, and gets its error."""
+        """Run the calls, stopping before one that fails. The caller then runs that one separately to get its error."""
         await self._check_leader(connection)
         results: list[Result] = []
         for call in calls:
@@ -317,17 +317,17 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             await self._send_writes(connection)
 
     async def _check_leader(self, connection: SyncConnection) -> None:
-        """At any sign of a new leader, send the old one a request. That notices a loss as a statement would."""
+        """At any sign of a new leader, probe the old one. This detects a lost transaction as a statement would."""
         if self._overlay is None or (lock := self._lock_for_replica) is None or not connection.usable:
             return
         if self._has_used_definitions and not self._wrote:
-            return  # It cannot be replayed, and its queries hold without the lock.
+            return  # It cannot be replayed, and its query results are valid without the lock.
         is_attached = self._overlays.reader.use_replica() is lock.replica_client
         if connection.is_silent or not is_attached or not lock.replica_client.knows_term(lock.grant.term):
             await connection.still_leads(deadline_seconds=self._request_seconds())
 
     def _request_seconds(self) -> float:
-        """Return the time limit of a request that the leader gets in place of a statement."""
+        """Return the timeout for a request that is sent to the leader in place of a statement."""
         limits = self._session_route.limits
         return max(limits.wait_seconds, limits.statement_seconds)
 
@@ -344,14 +344,14 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             try:
                 await connection.ask(request, wire.Result, self._request_seconds() + self._unsent_seconds())
             except errors.Refused as error:
-                raise self._disagreement(connection, error) from error
+                raise self._handle_rejection(connection, error) from error
             self._unsent = UnsentWrites()
             if self._overlay is not None:
                 self._overlay.connection.note_sent()
 
     async def _commit(self, connection: SyncConnection) -> None:
         if self._overlay is not None and not self._wrote:
-            await self._end_reading(connection)
+            await self._end_read_only(connection)
             return
         if self._overlay is not None and self._overlay.connection.violates_deferred_keys:
             self._leave_replica("a deferred foreign key is violated")
@@ -359,8 +359,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             await self._send_writes(connection)
         await super()._commit(connection)
 
-    async def _end_reading(self, connection: SyncConnection) -> None:
-        """Free the write lock. The queries have read one confirmed state, so they hold even if the lock was lost."""
+    async def _end_read_only(self, connection: SyncConnection) -> None:
+        """Release the write lock. The queries read one confirmed state, so they are valid even if the lock was lost."""
         sql, values = self._unsent.encode(commits=True)
         try:
             await marking.commit_with(connection, sql, self._leader_check.left(self._route.wait_deadline()), values)
@@ -377,10 +377,10 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
                 connection, f"{sql}; {mark_sql}", deadline_seconds + self._unsent_seconds(), values
             )
         except errors.Refused as error:
-            raise self._disagreement(connection, error) from error
+            raise self._handle_rejection(connection, error) from error
 
-    def _disagreement(self, connection: SyncConnection, error: errors.Refused) -> errors.NotReady:
-        """Give up the connection after the leader has refused the writes. The error leads to a replay."""
+    def _handle_rejection(self, connection: SyncConnection, error: errors.Refused) -> errors.NotReady:
+        """Close the connection after the leader has rejected the writes, and return an error that triggers a replay."""
         connection.close()
         if leader_requests.TIME_AHEAD in str(error):
             self._overlays.pause_inputs(str(error))

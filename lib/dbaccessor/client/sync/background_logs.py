@@ -1,7 +1,7 @@
 """Keeps the client's background threads out of the program's log handlers.
 
-A handler may write to the database. It then holds its lock while it waits for one of these threads. If that thread
-logged by itself, each would wait for the other for ever. So a further thread passes their records to the handlers.
+A handler may write to the database, and then holds its lock while it waits for one of these threads. If that thread
+logged directly, the two would deadlock, so a separate thread passes their records to the handlers.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ _PACKAGES: Final = ("asyncio", "dbaccessor")
 
 _threads: set[int] = set()
 _records: collections.deque[logging.LogRecord] = collections.deque(maxlen=_MAX_RECORDS)
-# Has one entry while a thread passes records on. Unlike a lock, it works between gevent's threads too.
-_turn: dict[str, object] = {}
+# Contains one entry while a thread is forwarding records. Unlike a lock, this also works across gevent's threads.
+_forwarder: dict[str, object] = {}
 
 
 @contextlib.contextmanager
 def deferred() -> Iterator[None]:
-    """Let this thread's records reach the handlers from another thread. This covers the loggers of `watch_loggers`."""
+    """Forward this thread's records to the handlers from another thread. Applies to the loggers of `watch_loggers`."""
     thread = threading.get_ident()
     _threads.add(thread)
     try:
@@ -39,59 +39,59 @@ def deferred() -> Iterator[None]:
 
 
 def watch_loggers() -> None:
-    """Cover the loggers that asyncio and this package have by now."""
+    """Install the deferring filter on all existing asyncio and dbaccessor loggers."""
     for name, logger in logging.root.manager.loggerDict.copy().items():
         if isinstance(logger, logging.Logger) and name.partition(".")[0] in _PACKAGES:
             watch(logger)
 
 
 def watch(logger: logging.Logger) -> logging.Logger:
-    if _admit not in logger.filters:
-        logger.filters.insert(0, _admit)  # The program's own filters run once, in the other thread.
+    if _filter_record not in logger.filters:
+        logger.filters.insert(0, _filter_record)  # The program's own filters run once, in the other thread.
     return logger
 
 
 def flush(seconds: float) -> None:
-    """Wait until the handlers have got all records, but at most so many seconds."""
+    """Wait up to `seconds` until all records have reached the handlers."""
     deadline = time.monotonic() + seconds
-    while (_records or _turn) and time.monotonic() < deadline:
-        if _turn or _start():
+    while (_records or _forwarder) and time.monotonic() < deadline:
+        if _forwarder or _start():
             time.sleep(_PAUSE_SECONDS)
         else:
-            _pass_on()
+            _forward_records()
 
 
-def _admit(record: logging.LogRecord) -> bool:
+def _filter_record(record: logging.LogRecord) -> bool:
     if threading.get_ident() not in _threads:
         return True
     _records.append(record)
-    if not _turn:
+    if not _forwarder:
         _start()
     return False
 
 
 def _start() -> bool:
-    """Return False if no thread can start, as while the interpreter exits."""
+    """Start a forwarding thread. Return False if that is impossible, for example during interpreter shutdown."""
     with contextlib.suppress(RuntimeError):
-        return not sys.is_finalizing() and bool(_thread.start_new_thread(_pass_on, ()))
+        return not sys.is_finalizing() and bool(_thread.start_new_thread(_forward_records, ()))
     return False
 
 
-def _pass_on() -> None:
-    own = object()
-    while _records and _turn.setdefault("owner", own) is own:
+def _forward_records() -> None:
+    token = object()
+    while _records and _forwarder.setdefault("owner", token) is token:
         try:
-            with contextlib.suppress(Exception):  # A filter or handler of the program must not hold up later records.
+            with contextlib.suppress(Exception):  # A program's filter or handler must not hold up later records.
                 record = _records.popleft()
                 logging.getLogger(record.name).handle(record)
         finally:
-            _turn.clear()
+            _forwarder.clear()
 
 
-def _forget() -> None:
+def _reset_after_fork() -> None:
     _threads.clear()
     _records.clear()
-    _turn.clear()
+    _forwarder.clear()
 
 
-os.register_at_fork(after_in_child=_forget)
+os.register_at_fork(after_in_child=_reset_after_fork)

@@ -1,7 +1,7 @@
-"""What the threads of one process share to reach a cluster: the search for the leader, and the open connections.
+"""The leader search and open connections that all threads of a process share for one cluster.
 
-A statement runs in its caller's thread. Only what is rare goes to the asynchronous client, on a thread of its own: the
-search for the leader, and a confirmation that did not succeed beside the read.
+A statement runs in its caller's thread. Only rare operations use the asyncio client, which has its own thread:
+searching for the leader, and confirming a read that could not be confirmed concurrently.
 """
 
 from __future__ import annotations
@@ -49,10 +49,10 @@ _T = TypeVar("_T")
 class Client:
     """The connections, queues and background threads that one process has for one cluster.
 
-    Thread-safe. It does not survive a fork: a child makes its own. Deadlines are times of `time.monotonic`.
+    Thread-safe. It does not survive a fork, so a child creates its own. Deadlines use `time.monotonic`.
 
-    `trouble` returns why this machine's member is down, or "". That is added to the error if no leader is found.
-    `is_being_created` returns whether that member is about to create a database. It may block.
+    `trouble` returns why the local member is down, or "", and is added to the error if no leader is found.
+    `is_being_created` returns whether that member is about to create a database, and may block.
     """
 
     def __init__(
@@ -73,13 +73,13 @@ class Client:
         self.autocommit_queues: defaultdict[str, WaitQueue] = defaultdict(lambda: WaitQueue(window.size))
         # For each database, the threads that wait for its write lock.
         self.lock_queues: defaultdict[str, WaitQueue] = defaultdict(WaitQueue)
-        # For each database, the transaction that has last got its write lock.
+        # For each database, the transaction that most recently acquired its write lock.
         self.lock_holders: dict[str, SyncTransaction] = {}
         self._voters = Voters(connector.dialer)
         self._lock = threading.RLock()  # The garbage collector may end a transaction while this thread holds it.
-        # By database, and by whether they may write. The leader interrupts only connections that never write.
+        # Keyed by database and by whether they may write. The leader only interrupts connections that never write.
         self._idle: defaultdict[tuple[str, bool], list[SyncConnection]] = defaultdict(list)
-        # The connections with an open transaction, each with the time for which it may be idle.
+        # The connections with an open transaction, each with its idle timeout.
         self._writing: dict[SyncConnection, float] = {}
         self._closed = threading.Event()
         self._submitting = threading.RLock()
@@ -122,7 +122,7 @@ class Client:
             return asyncio.run_coroutine_threadsafe(run(), self._loop)
 
     def call(self, work: Callable[[], Awaitable[_T]]) -> _T:
-        """Do what `submit` does, and wait for the result."""
+        """Call `submit`, and wait for the result."""
         return shield.run(lambda: self._call(work))
 
     def _call(self, work: Callable[[], Awaitable[_T]]) -> _T:
@@ -134,7 +134,7 @@ class Client:
     def acquire(self, database: str, writes: bool, deadline: float, *, is_extra: bool = False) -> SyncConnection:
         """Return an idle or new connection to the leader. Raises NotReady, NotLeader or NoDatabase.
 
-        With `is_extra`, the caller can do without a new connection, and may get ExtraConnectionRefused.
+        With `is_extra`, a new connection is optional, and this may raise ExtraConnectionRefused.
         """
         with self._lock:
             idle = self._idle[database, writes]
@@ -168,7 +168,7 @@ class Client:
         self._close_idle(lambda connection: connection.name == leader)
 
     def leader_check(self) -> SyncLeaderCheck:
-        """Return what confirms the reads of one session."""
+        """Return a new leader check, which confirms the reads of one session."""
 
         def ask_afterwards(connection: BaseConnection, members: tuple[Member, ...], deadline: float) -> None:
             self.call(lambda: self._leader_check.ask_voters(connection, members, deadline))
@@ -176,7 +176,7 @@ class Client:
         return SyncLeaderCheck(self.connector, self._voters, self._leader_check, ask_afterwards)
 
     def close(self) -> None:
-        """End the threads, and close the idle connections. A transaction that is open can still end."""
+        """Stop the threads and close the idle connections. Open transactions can still finish."""
 
         async def close() -> None:
             self.databases.close()
@@ -231,8 +231,8 @@ class Client:
         while not self._closed.wait(PULSE_SECONDS):
             loop_thread.stay_in(self._pid)
             with self._lock:
-                writing = self._writing.copy()
-            for connection, idle_limit_seconds in writing.items():
+                idle_limits = self._writing.copy()
+            for connection, idle_limit_seconds in idle_limits.items():
                 connection.beat(idle_limit_seconds)
                 if not connection.usable:
                     self._writing.pop(connection, None)
@@ -240,13 +240,13 @@ class Client:
                         on_lost()
             self._close_idle(_is_too_old)
 
-    def _close_idle(self, is_meant: Callable[[SyncConnection], bool]) -> None:
+    def _close_idle(self, predicate: Callable[[SyncConnection], bool]) -> None:
         with self._lock:
             for idle in list(self._idle.values()):
-                for connection in list(filter(is_meant, idle)):
+                for connection in list(filter(predicate, idle)):
                     idle.remove(connection)
                     connection.close()
 
 
-def _is_too_old(idle: SyncConnection) -> bool:
-    return time.monotonic() > min(idle.used_at + pool.IDLE_SECONDS, idle.expires_at)
+def _is_too_old(connection: SyncConnection) -> bool:
+    return time.monotonic() > min(connection.used_at + pool.IDLE_SECONDS, connection.expires_at)

@@ -1,7 +1,7 @@
-"""Carries the requests of `dbaccessor.dqlite.protocol.base_connection` over a blocking socket. `finish` runs one.
+"""Sends the requests of `dbaccessor.dqlite.protocol.base_connection` over a blocking socket. `finish` runs one.
 
-A connection always passes the leader's proxy, which reads the rest of an answer if the connection closes in the middle
-of one.
+A connection always goes through the leader's proxy, which drains the rest of a response if the connection closes
+partway through it.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from dbaccessor.sql import values
 
 _CHUNK_BYTES = 64 * 1024
 _DEFAULT_SECONDS = 10.0
-# The type of the request Dump, and that of its response.
+# The type codes of the Dump request and its response.
 _DUMP = 15
 _FILES = 9
 
@@ -33,7 +33,7 @@ _T = TypeVar("_T")
 
 
 def finish(work: Coroutine[Any, Any, _T]) -> _T:
-    """Run a coroutine that waits only by blocking, and return its result."""
+    """Run a coroutine that blocks instead of suspending, and return its result."""
     try:
         work.send(None)
     except StopIteration as end:
@@ -43,7 +43,7 @@ def finish(work: Coroutine[Any, Any, _T]) -> _T:
 
 
 def _heartbeat(idle_limit_seconds: float) -> bytes:
-    """Return a heartbeat. It names the limit, which the leader must enforce while the program holds the GIL."""
+    """Encode a heartbeat. It carries the idle limit, which the leader must enforce while the program holds the GIL."""
     seconds = math.ceil(min(wire.BUSY_LIMIT - 1, idle_limit_seconds))
     return wire.encode(calls.LEADER._replace(mark=wire.BUSY_LIMIT | seconds))
 
@@ -53,8 +53,8 @@ class SyncConnection(BaseConnection):
 
     One thread at a time sends requests. Another one may call `beat`.
 
-    `find_leader` is called while an answer is slow to come, and returns the present leader's name, "" for none.
-    As in sqlite3, a result may have any size.
+    `find_leader` is called while a response is slow, and returns the current leader's name, or "" if there is none. As
+    in sqlite3, a result may be of any size.
     """
 
     failures = (Disconnected, wire.ProtocolError)
@@ -64,17 +64,17 @@ class SyncConnection(BaseConnection):
     ) -> None:
         super().__init__(name, dialled_as, token)
         self.used_at = time.monotonic()
-        self.has_failed = False  # Whether the node has ended the connection, or has stopped answering.
+        self.has_failed = False  # Whether the node has closed the connection or stopped responding.
         self.is_silent = False  # Whether the answer to a heartbeat is overdue.
         self.is_reserved = False  # It stays set if an exception cuts a request short.
-        self.announced_limit_seconds: float | None = None  # The limit that the latest heartbeat has named.
+        self.announced_limit_seconds: float | None = None  # The limit in the latest heartbeat.
         self.clock_skew_microseconds = 0  # How far our wall clock is known to be ahead of the node's.
         self.clock_compared_at: int | None = None  # When that was last measured without a wait for the write lock.
         self.on_lost: Callable[[], None] | None = None  # The heartbeat thread calls this if the transaction is lost.
         self._stream = Stream(stream)
         self._find_leader = find_leader
         self._decoder = wire.Decoder()
-        self._beating = threading.RLock()
+        self._heartbeat_lock = threading.RLock()
         self._unsent = wire.HELLO
         self._unread_beats = 0
         self._unanswered_since = math.inf
@@ -84,16 +84,16 @@ class SyncConnection(BaseConnection):
     def close(self) -> None:
         """Close the connection. The node rolls an open transaction back."""
         self.usable = False
-        with self._beating:
+        with self._heartbeat_lock:
             self._stream.close()
 
     def beat(self, idle_limit_seconds: float, *, is_last: bool = False) -> None:
-        """Show the leader that this process runs, unless a request is pending. Never waits for an answer.
+        """Send the leader a heartbeat, unless a request is pending. Never waits for the response.
 
-        If the connection has not been used for longer than the limit, close it instead. After the last heartbeat, the
-        leader no longer takes silence for the sign of a busy program.
+        If the connection has been unused for longer than the limit, close it instead. After the last heartbeat, the
+        leader no longer interprets silence as a busy program.
         """
-        with self._beating:
+        with self._heartbeat_lock:
             if self.is_reserved or not self.usable:
                 return
             if time.monotonic() - self.used_at > idle_limit_seconds:
@@ -101,7 +101,7 @@ class SyncConnection(BaseConnection):
                 return
             self.is_reserved = True  # Under gevent, a signal handler can raise here too.
             try:
-                self._read_what_has_arrived()
+                self._read_available()
                 self._stream.send_at_once(_heartbeat(0 if is_last else idle_limit_seconds))
                 self._unread_beats += 1
                 self._unanswered_since = min(self._unanswered_since, time.monotonic())
@@ -113,14 +113,14 @@ class SyncConnection(BaseConnection):
             self.is_reserved = False
 
     async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
-        with self._beating:
+        with self._heartbeat_lock:
             if self.is_reserved:  # The answer to an earlier request may still arrive.
                 self.close()
             self.is_reserved = True
         if changes and self.usable:
-            # Notice an ended connection before sending. Afterwards, the outcome would be unknown.
+            # Detect a closed connection before sending, because afterwards the outcome would be unknown.
             try:
-                self._read_what_has_arrived()
+                self._read_available()
             except Disconnected:
                 self.has_failed = True
                 self.close()
@@ -144,13 +144,13 @@ class SyncConnection(BaseConnection):
         self._deadline = time.monotonic() + deadline_seconds
 
     def send(self, data: bytes) -> None:
-        rest = memoryview(self._unsent + data)
+        remaining = memoryview(self._unsent + data)
         self._unsent = b""
         self._received_bytes = 0
-        while rest:
-            sent = self._stream.send(rest[:_CHUNK_BYTES], SLOW_SECONDS)
-            rest = rest[sent:]
-            if not sent:
+        while remaining:
+            sent_bytes = self._stream.send(remaining[:_CHUNK_BYTES], SLOW_SECONDS)
+            remaining = remaining[sent_bytes:]
+            if not sent_bytes:
                 self._check_slow()
 
     async def receive(self) -> wire.Response:
@@ -176,7 +176,7 @@ class SyncConnection(BaseConnection):
     async def dump(self, database: str, files: Callable[[int], IO[bytes]], deadline_seconds: float) -> None:
         """Write the committed state of a database into `files(0)`, and its write-ahead log into `files(1)`.
 
-        The node does nothing else meanwhile. The answer bypasses the decoder, which would keep it in memory.
+        The node does nothing else in the meantime. The response bypasses the decoder, which would buffer it in memory.
         """
         name = values.encode_text(database)
         async with self.conversation(False, deadline_seconds):
@@ -197,7 +197,7 @@ class SyncConnection(BaseConnection):
     def _read(self, size: int) -> bytes:
         return self._stream.receive_exactly(size, self._deadline - time.monotonic())
 
-    def _read_what_has_arrived(self) -> None:
+    def _read_available(self) -> None:
         while data := self._stream.receive(_CHUNK_BYTES, 0):
             self._unanswered_since = math.inf
             self._decoder.feed(data)

@@ -20,11 +20,13 @@ def open_socket(
     address = dialer.address_of(name)
     hello = caller.hello(purpose, target=name, token=token, is_extra=is_extra)
     try:
-        found = lookup.resolve_blocking(address, dialer.book.port, dialer.lookup_seconds, local_only=dialer.local_only)
-        for endpoint in found[:-1]:
+        targets = lookup.resolve_blocking(
+            address, dialer.book.port, dialer.lookup_seconds, local_only=dialer.local_only
+        )
+        for endpoint in targets[:-1]:
             with contextlib.suppress(OSError, EOFError):
                 return _open(dialer, endpoint, hello)
-        return _open(dialer, found[-1], hello)
+        return _open(dialer, targets[-1], hello)
     except RefusedByPeer as error:
         raise RefusedByPeer(f"{name} at {address}: {error}", error.answer) from None
     except (OSError, EOFError, BadCredentials) as error:
@@ -36,7 +38,8 @@ def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
     try:
         stream = socket.create_connection(endpoint.pair, dialer.timing.connect_seconds)
         dial.prepare(stream)
-        stream.settimeout(dialer.timing.connect_tls_seconds)  # Also in clear: a program's threads wait for each other.
+        # Even without TLS, since a program's threads wait for each other.
+        stream.settimeout(dialer.timing.connect_tls_seconds)
         if dialer.keyring is not None:
             contexts = dialer.keyring.current()
             stream = contexts.client.wrap_socket(stream)
@@ -55,10 +58,10 @@ def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
 
 
 def read_exactly(stream: socket.socket, size: int) -> bytes:
-    """Raises EOFError and OSError."""
+    """Read exactly `size` bytes. Raises EOFError or OSError."""
     data = b""
     while len(data) < size:
-        if not (more := stream.recv(size - len(data))):
+        if not (chunk := stream.recv(size - len(data))):
             raise EOFError("the connection was closed")
-        data += more
+        data += chunk
     return data

@@ -1,4 +1,4 @@
-"""Confirms reads beside the read, over blocking sockets. `dbaccessor.client.core.leader_check` has the rules."""
+"""Confirms reads concurrently over blocking sockets. The algorithm is in `dbaccessor.client.core.leader_check`."""
 
 from __future__ import annotations
 
@@ -45,11 +45,11 @@ class Poll:
     def __init__(self, voters: Sequence[_Voter], term: int, release: list[_Voter]) -> None:
         self._voters = list(voters)
         self._term = term
-        self._release = release
-        self._asked = False
+        self._idle_voters = release
+        self._has_asked = False
 
     def begin(self) -> None:
-        self._asked = True
+        self._has_asked = True
         for voter in self._voters:
             with contextlib.suppress(Disconnected):  # `confirmed_by` notices it.
                 voter.stream.send_at_once(raft_terms.QUESTION)
@@ -61,7 +61,7 @@ class Poll:
         self._voters = []
         for voter in voters:
             try:
-                if self._asked:
+                if self._has_asked:
                     answer = voter.stream.receive_exactly(raft_terms.ANSWER.size, leader_check.BESIDE_SECONDS)
                     report = TermReport(*raft_terms.ANSWER.unpack(answer))
                     if leader_check.confirms(report, self._term):
@@ -69,23 +69,23 @@ class Poll:
             except Disconnected:
                 voter.stream.close()  # Its late answer must never count for another read.
             else:
-                self._release.append(voter)
+                self._idle_voters.append(voter)
         return confirmed
 
     def close(self) -> None:
-        """Give up the voters whose answers were not read."""
+        """Close the connections to voters whose responses were not read."""
         while self._voters:
             self._voters.pop().stream.close()
 
 
 class Voters:
-    """Keeps connections to voters for all threads. A read never waits for a new one: it is confirmed afterwards."""
+    """Pools voter connections for all threads. A read never waits for a dial, but is confirmed afterwards instead."""
 
     def __init__(self, dialer: Dialer) -> None:
         self._dialer = dialer
         self._idle: list[_Voter] = []
         self._lock = threading.RLock()  # A signal handler may read while its thread holds it.
-        self._dial_from = 0.0
+        self._next_dial_at = 0.0
         self._closed = False
 
     def poll(self, connection: BaseConnection, known: leader_check.Known) -> Poll:
@@ -94,22 +94,22 @@ class Voters:
         term = known.term_for(connection)
         voters = known.voters
         needed = leader_check.voters_needed(voters, leader) if term else 0
-        taken: dict[str, _Voter] = {}
+        selected: dict[str, _Voter] = {}
         with self._lock:
             for voter in self._idle[::-1]:
-                if len(taken) == needed:
+                if len(selected) == needed:
                     break
-                if voter.name not in taken and voter in self._idle:
+                if voter.name not in selected and voter in self._idle:
                     self._idle.remove(voter)
                     if voter.name != leader and voter.name in voters and voter.dialled_as == connection.dialled_as:
-                        taken[voter.name] = voter
+                        selected[voter.name] = voter
                     else:
                         voter.stream.close()
-            if len(taken) < needed and time.monotonic() >= self._dial_from:
-                self._dial_from = time.monotonic() + _DIAL_SECONDS
-                name = random.choice(sorted(voters - {leader} - taken.keys()))
+            if len(selected) < needed and time.monotonic() >= self._next_dial_at:
+                self._next_dial_at = time.monotonic() + _DIAL_SECONDS
+                name = random.choice(sorted(voters - {leader} - selected.keys()))
                 shield.start(functools.partial(self._dial, name))
-        return Poll(list(taken.values()), term, self._idle)
+        return Poll(list(selected.values()), term, self._idle)
 
     def close(self) -> None:
         """Close the idle connections, and one that is still being dialled."""
@@ -127,7 +127,7 @@ class Voters:
             pause = _DIAL_PAUSE_SECONDS
             if self._closed:
                 self.close()
-        self._dial_from = time.monotonic() + pause
+        self._next_dial_at = time.monotonic() + pause
 
 
 class SyncLeaderCheck(leader_check.LeaderCheck[Poll]):

@@ -1,7 +1,7 @@
-"""An event loop on a thread of its own, also under gevent.
+"""Runs an event loop in a dedicated thread, even under gevent.
 
 gevent turns threads into greenlets. A loop in a greenlet would count as running in all the others, so a second loop
-could not start, and Django would refuse every query. Therefore this is always a thread of the operating system.
+could not start, and Django would refuse every query. The loop therefore always gets a real OS thread.
 """
 
 from __future__ import annotations
@@ -19,29 +19,29 @@ _T = TypeVar("_T")
 
 
 class LoopThread:
-    """A thread of the operating system that runs `loop` until `stop`."""
+    """An OS thread that runs `loop` until `stop` is called."""
 
     def __init__(self, name: str) -> None:
-        made: Future[asyncio.AbstractEventLoop] = Future()
+        loop_future: Future[asyncio.AbstractEventLoop] = Future()
         self._ended: Future[None] = Future()
         if _is_under_gevent():
-            sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(self._run, (made,))
+            sys.modules["gevent.monkey"].get_original("_thread", "start_new_thread")(self._run, (loop_future,))
         else:
-            threading.Thread(target=self._run, args=(made,), name=name, daemon=True).start()
-        self.loop = result(made)
+            threading.Thread(target=self._run, args=(loop_future,), name=name, daemon=True).start()
+        self.loop = result(loop_future)
 
     def stop(self) -> None:
         self.loop.call_soon_threadsafe(self.loop.stop)
         result(self._ended)
 
     @background_logs.deferred()
-    def _run(self, made: Future[asyncio.AbstractEventLoop]) -> None:
+    def _run(self, loop_future: Future[asyncio.AbstractEventLoop]) -> None:
         try:
-            loop = asyncio.new_event_loop()  # gevent's sockets belong to the thread that has made them.
+            loop = asyncio.new_event_loop()  # gevent's sockets belong to the thread that created them.
         except Exception as error:  # noqa: BLE001
-            made.set_exception(error)
+            loop_future.set_exception(error)
             return
-        made.set_result(loop)
+        loop_future.set_result(loop)
         try:
             loop.run_forever()
             loop.close()
@@ -50,7 +50,7 @@ class LoopThread:
 
 
 def result(future: Future[_T]) -> _T:
-    """Wait for a future that a loop's thread completes. Without a running timer, gevent takes this for a deadlock."""
+    """Wait for a future that a loop's thread completes. Without a running timer, gevent would report a deadlock."""
     if not _is_under_gevent():
         return future.result()
     with sys.modules["gevent"].get_hub().loop.timer(1, 1) as timer:
@@ -66,6 +66,6 @@ def _is_under_gevent() -> bool:
 
 
 def stay_in(pid: int) -> None:
-    """Never return in a forked child. Only under gevent does a thread survive a fork, and its end there would raise."""
+    """Block forever in a forked child. A thread survives a fork only under gevent, where its exit would raise."""
     if os.getpid() != pid:
         threading.Event().wait()

@@ -1,4 +1,4 @@
-"""The way from one session to the leader: its deadlines, and the connections that it has borrowed from the client."""
+"""A session's route to the leader: its deadlines, and the connections that it has borrowed from the client."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class LockNotGranted(errors.NotReady):
 
 
 class BlockingRetries(retry.Retries):
-    """Retries that sleep in the caller's thread. Their deadline is a time of `time.monotonic`."""
+    """Retries that sleep in the caller's thread. The deadline uses `time.monotonic`."""
 
     def has_time(self, error: errors.DbAccessorError, pause_seconds: float) -> bool:
         return time.monotonic() + pause_seconds < self.deadline
@@ -38,8 +38,8 @@ class BlockingRetries(retry.Retries):
 class SessionRoute:
     """The `core.route.Route` of a session. Its coroutines block.
 
-    It notes each connection before the connection can take a lock on the leader. So `close_borrowed` frees that lock,
-    wherever an exception has ended the call.
+    It records each connection before that connection can take a lock on the leader, so `close_borrowed` releases the
+    lock wherever an exception has interrupted the call.
     """
 
     lock_error: type[errors.NotReady] = LockNotGranted
@@ -86,7 +86,7 @@ class SessionRoute:
             self.client.release(connection, self.database, writes)
 
     def close_borrowed(self) -> None:
-        """Close the connections that were not given back. The leader rolls their transactions back."""
+        """Close the connections that were not released. The leader rolls back their transactions."""
         for connection in list(self._borrowed):
             connection.close()
             self.release(connection)

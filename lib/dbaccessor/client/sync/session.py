@@ -1,9 +1,9 @@
 """Runs one caller's statements, and keeps its transaction. `dbaccessor.dbapi` puts PEP 249 on top of this.
 
-A query outside a transaction runs by itself. Any other statement runs in a transaction, which takes the write lock at
-its first statement. Only this first statement is confirmed: the later ones see the same state, and what they change is
-committed only by a majority. A deferred transaction takes the lock only at its first write, and reads from a `snapshot`
-until then.
+A query outside a transaction runs on its own. Any other statement runs in a transaction, which takes the write lock at
+its first statement. Only that first statement is confirmed, because later ones see the same state, and their changes
+need a majority to commit. A deferred transaction takes the lock at its first write, and reads from a `snapshot` until
+then.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from dbaccessor.dqlite.protocol.wire import Value
 from dbaccessor.sql.statements import Kind, Statement
 
 _INTERRUPTED = "an exception interrupted one of its statements"
-# The leader's proxy takes each COMMIT for the end of the write lock. This empty statement corrects that.
+# The leader's proxy assumes that every COMMIT releases the write lock. This empty statement tells it otherwise.
 _STILL_LOCKS = wire.Request(wire.RequestType.EXEC_SQL, (0, ""), mark=wire.LOCKS)
 
 _T = TypeVar("_T")
@@ -50,7 +50,7 @@ class Session:
         self.foreign_keys = foreign_keys
         """Applies from the next transaction on."""
         self.lock_seconds: float | None = None
-        """The wait for the write lock, if that is not `wait_seconds`."""
+        """The write lock timeout, if it differs from `wait_seconds`."""
         self.policy = Policy()
         self.transaction = SyncTransaction(is_open=False, idle_seconds=limits.idle_seconds)
         """The open transaction, or else the last one."""
@@ -79,21 +79,21 @@ class Session:
         )
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        """Run a statement in the transaction. Without a transaction, a write is committed at once."""
+        """Run a statement in the transaction. Without a transaction, a write is committed immediately."""
         outcome = self._guarded(self._run, statement, values)
         if isinstance(outcome, errors.Refused):
             raise outcome
         return outcome
 
     def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> list[Result] | None:
-        """Run a write that has just succeeded in this transaction again, for each row.
+        """Repeat a write that has just succeeded in this transaction, once for each row.
 
-        Return the results of the first rows, which have run. None means that none has.
+        Return the results of the leading rows that were run, or None if none was.
         """
         return self._guarded(self._run_series, [Call(statement, values) for values in rows])
 
     def commit(self) -> None:
-        """End the transaction, if there is one. Of our errors, only Indefinite leaves open whether it is committed."""
+        """Commit the transaction, if there is one. Of our errors, only Indefinite leaves the outcome unknown."""
         if self.transaction.is_open:
             self._guarded(self._commit)
 
@@ -113,9 +113,10 @@ class Session:
         self._clean_up()
 
     def _guarded(self, step: Callable[[*_Arguments], _T], *arguments: *_Arguments) -> _T:
-        """Run `step`, and free the write lock unless the transaction goes on.
+        """Run `step`, and release the write lock unless the transaction is still open.
 
-        A signal handler may raise within the cleanup too. So that runs a second time, and again before the next step.
+        A signal handler may also raise during the cleanup, so the cleanup runs a second time, and again before the next
+        step.
         """
         try:
             self._clean_up()
@@ -168,7 +169,7 @@ class Session:
             work.release()
 
     def _keep_lock(self, work: ReplayableTransaction[SyncConnection]) -> bool:
-        """Return whether the transaction goes on after its COMMIT was refused."""
+        """Return whether the transaction is still open after its COMMIT was rejected."""
         if (connection := work.connection) is None:
             return False
         try:
@@ -205,7 +206,7 @@ class Session:
             self._client.distrust(connection.name)
             route.close_borrowed()
             seconds = self._limits.statement_seconds
-            # If the member has led meanwhile, the query is the cause, and would take as long again.
+            # If the member was still the leader, the query itself is slow, and a retry would take just as long.
             if connection.is_late and connection.led_at > connection.asked_at and time.monotonic() >= ends_at:
                 problem = f"{error}: the query exceeded statement_seconds ({seconds:g} s)"
                 raise errors.NotReady(problem, code=errors.NOT_RESENT) from error
@@ -238,7 +239,7 @@ class Session:
         return self._continue_with(transaction.work.run_series, calls)
 
     def _continue_with(self, step: Callable[[*_Arguments], Coroutine[Any, Any, _T]], *arguments: *_Arguments) -> _T:
-        """Run a step of the transaction that has the write lock. Any exception ends that transaction."""
+        """Run a step of the transaction that holds the write lock. Any exception ends the transaction."""
         transaction = self.transaction
         transaction.check_alive()
         try:
@@ -256,7 +257,7 @@ class Session:
             self._roll_back()  # SQLite itself has ended the transaction, as OR ROLLBACK asks.
 
     def _run_without_lock(self, transaction: SyncTransaction, call: Call) -> Outcome:
-        """Run a query or a savepoint's statement, before the first write of a deferred transaction."""
+        """Run a query or savepoint statement before the first write of a deferred transaction."""
         if call.statement.kind is Kind.SAVEPOINT:
             transaction.unsent_savepoints = savepoints_after(transaction.unsent_savepoints, call.statement)
             return Result(None, 0)
@@ -267,12 +268,13 @@ class Session:
         return finish(self._snapshot.run(call))
 
     def _catch_up(self, transaction: SyncTransaction) -> None:
-        """If the transaction has read or set savepoints without the write lock, take the lock, and carry those over.
+        """Take the write lock, and carry over any reads and savepoints that the transaction made without it.
 
-        After an error, the transaction is as it was before.
+        After an error, the transaction is unchanged.
         """
         snapshot = self._snapshot if self._snapshot is not None and self._snapshot.has_read else None
-        # As in SQLite, a transaction that has read does not wait, because the other writer will outdate its snapshot.
+        # As in SQLite, a transaction that has read does not wait, because the other writer will invalidate its
+        # snapshot.
         lock_seconds = self.lock_seconds if snapshot is None else 0
         self._check_lock(lock_seconds)
         if snapshot is None and not transaction.unsent_savepoints:
@@ -293,11 +295,11 @@ class Session:
         self._client.lock_holders[self._database] = transaction
 
     def _make_work(self) -> ReplayableTransaction[SyncConnection]:
-        """Return what will run the open transaction's statements, once it has the write lock."""
+        """Return the object that will run the open transaction's statements once it has the write lock."""
         return ReplayableTransaction(self._route, replays=True, foreign_keys=self.foreign_keys)
 
     def _check_lock(self, lock_seconds: float | None) -> None:
-        """Fail a write that must not wait, if this process has the lock. The leader would let it wait for a second."""
+        """Fail a no-wait write immediately if this process holds the lock. The leader would make it wait a second."""
         if lock_seconds == 0 and (holder := self._client.lock_holders.get(self._database)) and holder.holds_lock():
             raise errors.NotReady(
                 f"{NO_LOCK}: database is locked by another transaction in this process", code=errors.BUSY
@@ -311,8 +313,8 @@ class Session:
         transaction.work = work
         self._client.lock_holders[self._database] = transaction
         if isinstance(outcome, errors.Refused):
-            goes_on = finish(work.persist(SyncConnection.is_in_transaction, deadline_seconds=self._limits.wait_seconds))
-            if not goes_on:
+            is_open = finish(work.persist(SyncConnection.is_in_transaction, deadline_seconds=self._limits.wait_seconds))
+            if not is_open:
                 raise outcome
         transaction.failure = None
         return outcome

@@ -1,4 +1,4 @@
-"""Runs a rare step on a new thread, where no signal handler and no timeout of gevent interrupts it.
+"""Runs an infrequent operation in a new thread, where signal handlers and gevent timeouts cannot interrupt it.
 
 Futures, events and `Thread.start` take their locks in Python code. An exception there leaves a lock held, and hangs
 other threads. Name lookups, TLS and asyncio catch OSError, and so would swallow a program's TimeoutError.
@@ -19,7 +19,7 @@ _T = TypeVar("_T")
 
 
 def start(work: Callable[[], None]) -> bool:
-    """Run `work` in the background. Return False if no thread can start, as while the interpreter exits."""
+    """Run `work` in the background. Return False if no thread can start, for example during interpreter shutdown."""
     if sys.is_finalizing():  # Python 3.11 would start the thread, and never let it run.
         return False
     try:
@@ -31,7 +31,7 @@ def start(work: Callable[[], None]) -> bool:
 
 
 def run(work: Callable[[], _T]) -> _T:
-    """Return the result of `work`, or raise its error. It needs a deadline: it goes on if the caller is interrupted."""
+    """Return the result of `work`, or raise its error. It needs a deadline, as it outlives an interrupted caller."""
     results: list[_T] = []
     failures: list[BaseException] = []
     running = threading.Lock()

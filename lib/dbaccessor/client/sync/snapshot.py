@@ -1,11 +1,11 @@
-"""The part of a deferred transaction before its first write, in which queries share one state and hold no lock.
+"""Runs a deferred transaction's queries on one snapshot, without a lock, until its first write.
 
 The snapshot is a read transaction on the leader, on a connection that never writes. Its first query is confirmed, so
-the transaction counts as having happened at that moment. If the connection is lost, the queries run again on the next
-leader, and must have the same results.
+the transaction counts as having happened at that point. If the connection is lost, the queries run again on the next
+leader and must return the same results.
 
-The first write takes the write lock on another connection. It goes on only if what the program has read is still true.
-The coroutines here wait only by blocking.
+The first write takes the write lock on another connection, and proceeds only if the program's reads are still valid.
+The coroutines in this module block instead of suspending.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ _PAUSED: Final = "the leader is holding back new read transactions until it has 
 _CROWDED: Final = "too many read transactions are open on the leader: finish them sooner, or use smaller pools"
 
 
-def _own_query(sql: str, values: tuple[Value, ...] = ()) -> Call:
-    """Return a query that a program may not send."""
+def _internal_query(sql: str, values: tuple[Value, ...] = ()) -> Call:
+    """Return an internal query, bypassing the checks that apply to a program's statements."""
     return Call(dataclasses.replace(statements.read("SELECT 1"), sql=sql), values)
 
 
 LAST_COMMIT: Final = Query(marks.LAST_COMMIT)
 _DATA_VERSION: Final = encode_query("PRAGMA data_version", ())
-_ADMIT: Final = _own_query(f"SELECT {reader_gate.FUNCTION}()")
+_ADMIT: Final = _internal_query(f"SELECT {reader_gate.FUNCTION}()")
 
 
 class Snapshot:
@@ -54,7 +54,7 @@ class Snapshot:
         self._route = route
         self._journal = Journal()
         self._dialled_as: object = None
-        # None during each step, so that no connection is used again after an exception has interrupted one.
+        # None during each step, so that a connection is never reused after an exception has interrupted it.
         self._connection: SyncConnection | None = None
 
     @property
@@ -62,18 +62,18 @@ class Snapshot:
         return self._journal.entries != []
 
     async def run(self, call: Call) -> Outcome:
-        """Run a query. After an exception, the transaction can still go on if its earlier results are still true."""
+        """Run a query. After an exception, the transaction can continue if its earlier results are still valid."""
         retries = self._route.retries()
         try:
             return await retries.run(self._run_once, call, retries.deadline)
-        except _Changed as error:
+        except _SnapshotChanged as error:
             raise errors.NotReady(f"call rollback() and retry the transaction: {error}") from None
         finally:
             if self._connection is None:
                 self.close()
 
     async def hand_over(self, work: ReplayableTransaction[SyncConnection], last_commit: Outcome) -> None:
-        """Make the queries a part of `work`, which has just got the write lock, and this outcome for LAST_COMMIT.
+        """Transfer the queries to `work`, which has just acquired the write lock and got `last_commit` for LAST_COMMIT.
 
         Raises NotReady with the code BUSY_SNAPSHOT if the snapshot is outdated.
         """
@@ -114,13 +114,13 @@ class Snapshot:
                 await self._restore(connection)
             outcome = await (self._run_confirmed if is_new else self._query)(connection, call)
             takes_snapshot = self.has_read or await self._has_compiled(connection, call, outcome)
-            goes_on = not isinstance(outcome, errors.Refused) or await self._goes_on(connection)
+            is_open = not isinstance(outcome, errors.Refused) or await self._is_still_open(connection)
         except errors.LATER as error:
             if connection.is_late:
                 raise errors.NotReady(str(error), code=errors.NOT_RESENT) from error
             route.client.distrust(connection.name)
             raise
-        if not goes_on:
+        if not is_open:
             return outcome
         if not takes_snapshot:
             self._connection = connection
@@ -131,7 +131,7 @@ class Snapshot:
         return outcome
 
     async def _open(self, deadline: float) -> SyncConnection:
-        """Try once to begin a read transaction on the leader."""
+        """Make one attempt to begin a read transaction on the leader."""
         route = self._route
         route.close_borrowed()
         connection = route.borrow(deadline, writes=False)
@@ -149,13 +149,13 @@ class Snapshot:
         return connection
 
     async def _restore(self, connection: SyncConnection) -> None:
-        """Raise _Changed unless the program could have read the same in this new read transaction."""
+        """Raise _SnapshotChanged unless the program's earlier reads give the same results in this new transaction."""
         if not self.has_read:
             self._dialled_as = connection.dialled_as
         elif connection.dialled_as != self._dialled_as:
-            raise _Changed("its snapshot was lost, and a new epoch has begun")
+            raise _SnapshotChanged("its snapshot was lost, and a new epoch has begun")
         elif not await self._has_same_results(lambda call: self._run_confirmed(connection, call)):
-            raise _Changed(_CHANGED)
+            raise _SnapshotChanged(_CHANGED)
 
     async def _has_same_results(self, run: Callable[[Call], Awaitable[Outcome]]) -> bool:
         for entry in self._journal.entries or ():
@@ -164,15 +164,15 @@ class Snapshot:
         return self._journal.entries is not None
 
     async def _is_behind(self, last_commit: Outcome) -> bool:
-        """Return whether the marks show a later commit. As in SQLite, the program can then go on reading."""
+        """Return whether the marks show a later commit. As in SQLite, the program can then continue to read."""
         if (connection := self._take_connection()) is None:
             return False
         try:
-            own = await self._ask(connection, LAST_COMMIT)
+            own_last_commit = await self._ask(connection, LAST_COMMIT)
         except errors.LATER:
             return False
         self._connection = connection
-        return connection.usable and _value_of(own) != _value_of(last_commit)
+        return connection.usable and _value_of(own_last_commit) != _value_of(last_commit)
 
     async def _end_unchanged(self, leader: str) -> bool:
         """End the read transaction. Return whether it is certain that `leader` has committed nothing since it began.
@@ -189,13 +189,13 @@ class Snapshot:
         return before is not None and before == after
 
     async def _has_compiled(self, connection: SyncConnection, call: Call, outcome: Outcome) -> bool:
-        """Return whether the query has begun to run. SQLite has one code for wrong SQL and for a failed function."""
+        """Return whether the query started to run. SQLite uses the same code for invalid SQL and a failed function."""
         if not isinstance(outcome, errors.Refused) or outcome.code != errors.ERROR or not connection.usable:
             return True
-        explained = await self._ask(connection, _own_query(f"EXPLAIN {call.sql}", call.params))
-        return not isinstance(explained, errors.Refused)
+        explain_outcome = await self._ask(connection, _internal_query(f"EXPLAIN {call.sql}", call.params))
+        return not isinstance(explain_outcome, errors.Refused)
 
-    async def _goes_on(self, connection: SyncConnection) -> bool:
+    async def _is_still_open(self, connection: SyncConnection) -> bool:
         seconds = self._route.limits.wait_seconds
         return connection.usable and await connection.is_in_transaction(deadline_seconds=seconds)
 
@@ -212,7 +212,7 @@ class Snapshot:
         return await _outcome_of(connection, call, self._route.limits.wait_seconds)
 
 
-class _Changed(errors.Refused):
+class _SnapshotChanged(errors.Refused):
     """A lost snapshot cannot be restored. This ends the retries."""
 
 

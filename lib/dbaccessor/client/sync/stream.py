@@ -1,4 +1,4 @@
-"""A socket for the program's own threads, whose errors cannot be confused with the program's exceptions.
+"""A socket wrapper for the program's own threads, whose errors cannot be confused with the program's exceptions.
 
 A socket with a timeout raises TimeoutError, and so do many signal handlers. This one never blocks, and waits in `poll`.
 """
@@ -17,11 +17,11 @@ from dbaccessor.support import interruptions
 
 
 class Disconnected(ConnectionError):
-    """The peer has ended the connection, or has not answered in time."""
+    """The peer has closed the connection, or has not responded in time."""
 
 
 class Stream:
-    """A socket whose waits have a time limit.
+    """A socket whose operations have a timeout.
 
     For one thread at a time. The methods raise Disconnected. After any exception, close the stream.
     """
@@ -31,13 +31,13 @@ class Stream:
         self._socket = connected
         self._descriptor = connected.fileno()
         self._pid = os.getpid()
-        # gevent replaces the class SSLSocket, so `isinstance` would depend on the order of imports.
+        # gevent replaces the SSLSocket class, so `isinstance` would depend on the order of imports.
         self._tls_socket = cast("ssl.SSLSocket", connected) if hasattr(connected, "pending") else None
         # The program may have restored the default action of SIGPIPE. TLS takes no flags.
         self._send_flags = socket.MSG_NOSIGNAL if self._tls_socket is None else 0
 
     def close(self) -> None:
-        """End the connection, even if a forked child has inherited the socket. In a child, close only its copy."""
+        """Close the connection, even if a forked child has inherited the socket. In a child, close only its copy."""
         try:
             if self._pid == os.getpid():
                 self._socket.shutdown(socket.SHUT_WR)
@@ -64,7 +64,7 @@ class Stream:
             raise Disconnected("the peer is not reading from the connection")
 
     def receive(self, max_bytes: int, seconds: float) -> bytes:
-        """Return the next bytes, or none if none arrive in time."""
+        """Return the next bytes, or b"" if none arrive in time."""
         deadline = time.monotonic() + seconds
         while self._has_decrypted_bytes() or self._wait_for(select.POLLIN, deadline - time.monotonic()):
             try:
@@ -80,13 +80,13 @@ class Stream:
     def receive_exactly(self, size: int, seconds: float) -> bytes:
         data = b""
         while len(data) < size:
-            if not (more := self.receive(size - len(data), seconds)):
+            if not (chunk := self.receive(size - len(data), seconds)):
                 raise Disconnected("timed out waiting for a response")
-            data += more
+            data += chunk
         return data
 
     def _has_decrypted_bytes(self) -> bool:
-        """`poll` does not see the bytes that TLS has decrypted already."""
+        """Return whether TLS has buffered decrypted bytes, which `poll` does not see."""
         return self._tls_socket is not None and self._tls_socket.pending() > 0
 
     def _wait_for(self, event: int, seconds: float) -> bool:
@@ -96,9 +96,9 @@ class Stream:
 
 
 def _raise_unless_busy(error: OSError) -> None:
-    """Return if the socket only asks for another attempt."""
+    """Raise Disconnected, or re-raise the program's own exception, unless the call just needs to be retried."""
     interruptions.pass_on(error)
-    if error.errno is None:  # No system call has raised it.
+    if error.errno is None:  # It was not raised by a system call.
         raise error
     if error.errno != errno.EAGAIN and not isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError):
         raise Disconnected(str(error)) from error

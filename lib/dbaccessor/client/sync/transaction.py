@@ -14,13 +14,13 @@ from dbaccessor.sql.statements import Statement
 
 @dataclass(eq=False, kw_only=True)
 class SyncTransaction(TransactionState):
-    """A transaction of the program, from `Session.begin` until `commit` or `roll_back`."""
+    """A program's transaction, from `Session.begin` until `commit` or `roll_back`."""
 
     idle_seconds: float
     work: ReplayableTransaction[SyncConnection] | None = None
-    """Its part on the leader. None until it has the write lock, and after it has ended."""
+    """The transaction on the leader. None until it has the write lock, and after it has ended."""
     failure: str | None = None
-    """Why it cannot go on. An exception must not skip this, so each statement sets it first."""
+    """Why it cannot continue. Each statement sets this in advance, so that an exception cannot skip it."""
     unsent_savepoints: list[Statement] = field(default_factory=list)
     """The savepoints that a deferred transaction has set before its first write."""
 
@@ -37,14 +37,14 @@ class SyncTransaction(TransactionState):
         """Return whether the transaction is lost, and can still be replayed. Any thread may call this."""
         if (work := self.work) is None:
             return False
-        if (own := work.connection) is not None:
-            is_lost = not own.usable or own.name != other.name
-            if not is_lost or time.monotonic() - own.used_at >= self.idle_seconds:
+        if (connection := work.connection) is not None:
+            is_lost = not connection.usable or connection.name != other.name
+            if not is_lost or time.monotonic() - connection.used_at >= self.idle_seconds:
                 return False
-        return self.work is not None  # It may have ended just now, and have given up its connection for that reason.
+        return self.work is not None  # It may have just ended, and released its connection for that reason.
 
     def check_alive(self) -> None:
-        """Raise NotReady if the transaction is lost. A later statement must not begin a new one unnoticed."""
+        """Raise NotReady if the transaction is lost, so that a later statement does not silently begin a new one."""
         connection = None if self.work is None else self.work.connection
         if (
             connection is not None

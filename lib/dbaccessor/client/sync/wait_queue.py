@@ -1,8 +1,8 @@
-"""A first-come, first-served queue of threads, which a thread may leave at any line.
+"""A FIFO queue of threads that stays consistent if an exception interrupts a thread at any line.
 
-A thread is in the queue only while it holds a lock of its own, and Python itself releases that at the end of a `with`
-statement. So the others never depend on a cleanup that an exception could cut short. For that reason, the caller
-writes the `with` statement itself: a context manager in Python could be interrupted.
+A thread is in the queue only while it holds its own lock, which Python itself releases at the end of a `with`
+statement. The other threads therefore never depend on cleanup code that an exception could cut short. The caller has to
+write the `with` statement itself, because a context manager written in Python could be interrupted.
 
     place = Place()
     try:
@@ -21,8 +21,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-# A waiting thread also looks by itself, because the one before it may be interrupted before it rings the bell.
-_LOOK_SECONDS: Final = 0.1
+# A waiting thread also polls, because its predecessor may be interrupted before waking it.
+_POLL_SECONDS: Final = 0.1
 
 
 class Place:
@@ -37,7 +37,7 @@ class Place:
 class WaitQueue:
     """The places of the waiting threads. The first `width()` of them have their turn together.
 
-    It needs no lock, because each call on a dictionary is atomic.
+    It needs no lock, because each dictionary operation is atomic.
     """
 
     def __init__(self, width: Callable[[], int] = lambda: 1) -> None:
@@ -60,17 +60,17 @@ class WaitQueue:
         """Wait until `place` has its turn. Return False after `seconds`."""
         deadline = time.monotonic() + seconds
         while place not in self._front():
-            if (left := deadline - time.monotonic()) <= 0:
+            if (seconds_left := deadline - time.monotonic()) <= 0:
                 return False
-            if place.bell.acquire(timeout=min(left, _LOOK_SECONDS)):
-                self._sleepers[place] = True  # The width may have shrunk since the bell was rung.
+            if place.bell.acquire(timeout=min(seconds_left, _POLL_SECONDS)):
+                self._sleepers[place] = True  # The width may have shrunk since the wakeup.
         return True
 
     def is_empty(self) -> bool:
         return not self._front()
 
     def has_only_turn(self, place: Place) -> bool:
-        """This is also False for a thread that got its turn just before the queue became narrower."""
+        """Return whether only `place` has a turn. False if it got its turn just before the queue narrowed."""
         return self._front() == [place]
 
     def _front(self) -> list[Place]:

@@ -1,6 +1,7 @@
-"""Gets the write lock for a session's statement, in order with the other threads of the process.
+"""Acquires the write lock for a session's statement, taking turns with the other threads of the process.
 
-The coroutines here wait only by blocking. The session runs them with `finish`, and cleans up after any exception.
+The coroutines in this module block instead of suspending. The session runs them with `finish`, and cleans up after any
+exception.
 """
 
 from __future__ import annotations
@@ -19,17 +20,17 @@ from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 
 ROLLBACK_SECONDS = 1.0
-# A write is sent at once only if the leader has just answered. Otherwise the leader may have died unnoticed, and
-# another request must find that out first, so that the write is not left in doubt.
+# A write is sent directly only if the leader has responded this recently. Otherwise the leader may have died unnoticed,
+# and another request must detect that first, so that the write is not left in doubt.
 _RECENT_SECONDS = 0.1
-# A thread leaves the queue for the write lock this long before its deadline, so that the leader can say what is wrong.
+# A thread leaves the write lock queue this long before its deadline, so that the leader can report what is wrong.
 _LAST_ATTEMPT_SECONDS = 1.5
 
 _Work = ReplayableTransaction[SyncConnection]
 
 
 class Writer:
-    """Runs one statement that needs the write lock, with the session's present settings."""
+    """Runs one statement that needs the write lock, with the session's current settings."""
 
     def __init__(self, route: SessionRoute, foreign_keys: bool, lock_seconds: float | None) -> None:
         self._route = route
@@ -45,7 +46,7 @@ class Writer:
 
     async def autocommit(self, call: Call) -> Outcome:
         """Commit one statement, if possible in one round trip."""
-        # The caller has seen nothing yet, so a lost statement is not replayed, but simply run again.
+        # The caller has seen nothing yet, so a lost statement is simply rerun instead of replayed.
         work = ReplayableTransaction(self._route, replays=False, foreign_keys=self._foreign_keys)
         if call.statement.counts_rows and (result := await self._commit_in_turn(work, call)):
             return result
@@ -53,13 +54,13 @@ class Writer:
         return await retries.run(self._commit_in_steps, work, retries, call)
 
     async def _commit_in_turn(self, work: _Work, call: Call) -> Result | None:
-        """Wait until few other threads have a write on its way, because each such write needs a connection."""
+        """Commit once few other threads have a write in flight, because each such write needs a connection."""
         queue = self._route.client.autocommit_queues[self._route.database]
         retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
         place = Place()
 
         async def attempt() -> Result | None:
-            if work.has_lost_commit:  # If that happens again, a transaction can tell whether its size is the cause.
+            if work.has_lost_commit:  # If it is lost again, a full transaction can tell whether size is the cause.
                 return None
             return await self._commit_at_once(work, retries, call, self._borrow_in_turn(queue, place, retries))
 
@@ -127,8 +128,8 @@ class Writer:
     async def _lock(self, work: _Work, retries: _LockRetries) -> SyncConnection:
         """Wait for the write lock, and return the connection that has it.
 
-        Only the first thread of the queue asks the leader. The leader has a queue too, but it sends a waiter away after
-        a second, and that one would then lose its place.
+        Only the first thread in the queue asks the leader. The leader has its own queue, but it rejects a waiter after
+        a second, and the waiter would then lose its place.
         """
         place = Place()
         try:
@@ -140,7 +141,7 @@ class Writer:
             self._lock_queue.wake_first()
 
     async def _try_to_lock(self, work: _Work, retries: _LockRetries) -> SyncConnection:
-        """Begin the transaction, unless this process has lost one: a write before its replay may fail that."""
+        """Begin the transaction, unless this process has a lost one, whose replay this write could break."""
         connection = await work.begin(retries.deadline)
         if self._route.is_claimed(connection):
             await work.roll_back()
@@ -151,7 +152,7 @@ class Writer:
 
 
 class _LockRetries(BlockingRetries):
-    """The retries of a write. `deadline` ends its wait for a leader, and a second deadline its wait for the lock."""
+    """The retry loop for a write. `deadline` limits the wait for a leader, and a second deadline the lock wait."""
 
     def __init__(self, work: _Work, wait_seconds: float, lock_seconds: float) -> None:
         now = time.monotonic()

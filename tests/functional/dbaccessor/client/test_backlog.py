@@ -26,7 +26,7 @@ ENDLESS = "INSERT INTO t (x) WITH RECURSIVE r(x) AS (VALUES (1) UNION ALL SELECT
 
 @pytest.fixture
 def play(empty, monkeypatch):
-    """Run a story with a database, and return the stored values of `t` in the order of their rowids."""
+    """Run a scenario with a database, and return the values stored in `t` in rowid order."""
     monkeypatch.setattr(backlog, "FULL_SECONDS", 30)
     monkeypatch.setattr(backlog, "MAX_SECONDS", 30)
 
@@ -176,7 +176,7 @@ def test_a_group_whose_request_or_answer_is_lost_commits_once(play, lose, reques
     assert play(story) == [None] * 12
 
 
-def test_the_calls_of_a_group_in_doubt_do_not_run_again(play, lose):
+def test_calls_of_a_group_in_doubt_are_not_retried(play, lose):
     async def story(db):
         lose(MARK, arrives=False, then=lambda connection: setattr(connection, "dialled_as", "an earlier epoch"))
 

@@ -1,4 +1,4 @@
-"""Group commit on real nodes: committers on several controllers at once, and leaders that die under them."""
+"""Group commit on real nodes, with concurrent committers on several controllers, and with leader crashes."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ def test_group_commit_outcomes_are_correct_while_leaders_die(three: Processes, d
                     refused.add(key)
 
         async def lease(committer: GroupCommit, holder: str) -> None:
-            """Raise one counter in competition; who is told that it holds it raised it by exactly one."""
+            """Compete to increment one counter. A caller that is told that it won has incremented it by exactly one."""
             seen = 0
             while not stop.is_set():
                 try:

@@ -46,7 +46,7 @@ def test_each_part_that_a_program_must_not_load_exists(part):
 
 
 @pytest.mark.parametrize("kind", ["member", "local", "remote"])
-def test_a_program_reads_a_row_without_the_packages_and_folders_of_a_member(callers, kind):
+def test_client_reads_a_row_without_importing_member_code(callers, kind):
     loaded = loaded_by(f"assert dbaccessor.connect(**{callers[kind]}).execute('SELECT 7').fetchone()[0] == 7")
 
     assert loaded & (PACKAGES | {f"dbaccessor.{part}" for part in PARTS}) == set()

@@ -12,7 +12,7 @@ from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from message_facts import with_facts
 
 
-def test_voters_vouch_for_the_leader_they_follow_and_for_no_other(three: Processes):
+def test_voters_confirm_only_the_leader_that_they_follow(three: Processes):
     async def play() -> None:
         await three.grow()
         await three.wait_for_roles(3, 0)

@@ -80,7 +80,7 @@ def test_rows_affected_is_zero_unless_a_statement_changes_rows(nodes: InProcess)
 
 
 def test_no_statement_runs_after_sqlite_has_rolled_the_transaction_back(nodes: InProcess):
-    """OR ROLLBACK ends SQLite's transaction inside; what follows would be committed statement by statement."""
+    """OR ROLLBACK ends SQLite's transaction internally, so later statements would be committed one by one."""
 
     async def go_on(transaction: Transaction) -> None:
         await transaction.execute("INSERT INTO t(b) VALUES('y')")
@@ -213,8 +213,8 @@ def test_no_leader_raises_not_ready_at_the_deadline(nodes: InProcess):
 
 
 @pytest.mark.parametrize("deaths", [1, pytest.param(10, marks=pytest.mark.long)])
-def test_run_goes_on_with_the_next_leader_and_loses_nothing_acknowledged(three: Processes, deaths: int):
-    """A counter raised while leaders are killed: everything acknowledged is there, nothing is there twice."""
+def test_run_continues_on_the_next_leader_and_loses_nothing_acknowledged(three: Processes, deaths: int):
+    """Increment a counter while leaders are killed. Every acknowledged increment is applied exactly once."""
 
     async def play() -> None:
         await three.grow()
@@ -267,7 +267,7 @@ def test_run_goes_on_with_the_next_leader_and_loses_nothing_acknowledged(three: 
     asyncio.run(play())
 
 
-def test_a_commit_without_an_answer_is_indefinite_and_is_not_tried_again(three: Processes):
+def test_unanswered_commit_is_indefinite_and_is_not_retried(three: Processes):
     followers: set[int] = set()
 
     class FreezingLeaderCheck(AsyncLeaderCheck):

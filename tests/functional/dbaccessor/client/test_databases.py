@@ -96,7 +96,7 @@ def test_call_waiting_on_the_same_database_ends_at_its_deadline(cluster: Cluster
     on_one(cluster, play)
 
 
-def test_a_database_that_is_made_or_deleted_leaves_no_connection_behind(cluster: Cluster):
+def test_creating_or_deleting_a_database_leaks_no_connection(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         handles = (
             accessor._running.databases._unlisted
@@ -299,7 +299,7 @@ def test_an_interrupted_creation_is_completed_or_deleted_whole(cluster: Cluster,
 
 
 @library_version.patched
-def test_a_deleted_database_gives_its_pages_back(cluster: Cluster):
+def test_deleting_a_database_frees_its_pages(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         await accessor.create_database("m")
         await accessor.database("m").executescript(

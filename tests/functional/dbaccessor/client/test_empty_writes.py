@@ -76,7 +76,7 @@ def test_asyncio_commits_nothing(empty, without_commit):
     with_database(empty, story)
 
 
-def test_the_writes_behind_an_empty_one_keep_their_order(empty, db):
+def test_writes_after_an_empty_write_keep_their_order(empty, db):
     append = "UPDATE job SET state = state || ? WHERE ?"
 
     with_database(empty, lambda database: asyncio.gather(*(database.execute(append, [n, n % 2]) for n in range(8))))

@@ -1,4 +1,4 @@
-"""A transaction whose connection is lost at a chosen request, on a real member. test_members.py loses real leaders."""
+"""Transactions whose connection is lost at a chosen request, on a real member. test_members.py kills real leaders."""
 
 import asyncio
 import contextlib
@@ -22,7 +22,7 @@ COUNT = "SELECT n FROM counter"
 
 @pytest.fixture
 def other(empty):
-    """It stands for another process, so it does not let a replay go first."""
+    """A connection that represents another process, so it does not give way to a replay."""
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as made:
         made._session._route.is_claimed = lambda connection: False
         made.executescript("CREATE TABLE counter (n); INSERT INTO counter VALUES (0); CREATE TABLE t (x UNIQUE)")
@@ -58,7 +58,7 @@ def test_a_lost_request_or_answer_commits_once(db, other, lose, text, arrives):
 
 @pytest.mark.parametrize("arrives", [True, False])
 @pytest.mark.parametrize("way", ["block", "run", "execute"])
-def test_a_database_commits_once_too(empty, other, lose, way, arrives):
+def test_async_database_also_commits_once(empty, other, lose, way, arrives):
     async def add():
         async with await dbaccessor.connect_async(**empty) as database:
             if way == "block":
@@ -86,7 +86,7 @@ def test_an_autocommit_statement_commits_once_with_its_counts(other, lose, monke
 
 @library_version.begin_with_parameters
 @pytest.mark.parametrize("is_pruned", [False, True])
-def test_a_request_that_arrives_after_the_question_never_commits(other, lose, monkeypatch, is_pruned):
+def test_request_that_arrives_after_its_mark_was_resolved_never_commits(other, lose, monkeypatch, is_pruned):
     monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
     lost = lose(MARK, arrives=False)
     other.execute(ADD)
@@ -134,7 +134,7 @@ def test_a_missing_mark_proves_nothing_in_another_epoch(db, other, lose):
 
 
 @pytest.mark.parametrize("change", [ADD, "UPDATE counter SET n = 0.0"])
-def test_a_replay_with_another_result_commits_nothing(db, other, lose, change):
+def test_replay_with_a_different_result_commits_nothing(db, other, lose, change):
     with pytest.raises(dbapi.Unavailable, match="nothing was committed.*different result"), db.transaction():
         db.execute("INSERT INTO t VALUES (?)", (count(db),))
         lose(MARK, arrives=False, then=lambda _: other.execute(change))
@@ -153,7 +153,7 @@ def test_a_replay_changes_a_rowid_that_the_program_has_not_read(db, other, lose)
 
 
 @pytest.mark.parametrize("in_sql", [False, True])
-def test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing(db, other, lose, in_sql):
+def test_replay_that_changes_a_rowid_the_program_has_read_commits_nothing(db, other, lose, in_sql):
     cursor = db.execute("INSERT INTO t VALUES ('mine')")
     db.execute(f"UPDATE counter SET n = {'last_insert_rowid()' if in_sql else cursor.lastrowid}")
     lose(MARK, arrives=False, then=lambda _: other.execute("INSERT INTO t VALUES ('other')"))
@@ -236,7 +236,7 @@ def test_a_slow_statement_is_not_sent_to_the_next_leader(other, lose, monkeypatc
 
 
 @pytest.mark.parametrize(("method", "sql"), [("read", COUNT), ("execute", ADD)])
-def test_a_database_does_not_resend_a_slow_statement_either(empty, other, lose, method, sql):
+def test_async_database_does_not_resend_a_slow_statement(empty, other, lose, method, sql):
     async def story():
         async with await dbaccessor.connect_async(**empty) as database:
             await getattr(database, method)(sql)
@@ -247,7 +247,7 @@ def test_a_database_does_not_resend_a_slow_statement_either(empty, other, lose, 
         asyncio.run(story())
 
 
-def test_a_deferred_constraint_fails_the_commit_and_a_dropped_table_of_marks_does_not(empty, other):
+def test_deferred_constraint_fails_the_commit_but_a_dropped_mark_table_does_not(empty, other):
     other.execute("CREATE TABLE child (x REFERENCES t (x) DEFERRABLE INITIALLY DEFERRED)")
 
     async def story():

@@ -1,4 +1,4 @@
-"""An exception of a signal handler at each point of the client, one point at a time, on three members under TLS."""
+"""Raises a signal handler's exception at each point in the client in turn, on three members with TLS."""
 
 import contextlib
 import gc
@@ -42,7 +42,7 @@ def three(tmp_path_factory):
 
 
 class Story:
-    """One call of a program. It stores `whole`, or after an exception one of `outcomes`."""
+    """One call by a program. It stores `whole`, or one of `outcomes` if it is interrupted."""
 
     whole = ""
     outcomes = ("",)
@@ -64,7 +64,7 @@ class Story:
         raise NotImplementedError
 
     def go_on(self):
-        """Do what the program does next. Return what must be stored, if the program has been told."""
+        """Take the program's next step. Return what must be stored, if the program has learned the outcome."""
 
     def play(self, interrupter):
         self.key = key = next(_keys)
@@ -155,7 +155,7 @@ class Write(Story):
 
 class WriteInSteps(Write):
     def call(self):
-        """A text fits into no mark, so this statement needs a transaction."""
+        """Text does not fit in a commit mark, so this statement needs a transaction."""
         self.db.execute(f"{INSERT} RETURNING part", [self.key, "a"])
 
 
@@ -290,7 +290,7 @@ class BlockWithFunction(BlockOnReplica):
 
 
 class WriteOnReplica(BlockOnReplica, WriteInTransaction):
-    """The program commits after the exception, so a write that it was told of must not be lost."""
+    """The program commits after the exception, so a write that was reported as successful must not be lost."""
 
     outcomes = WriteInTransaction.outcomes
 
@@ -377,7 +377,7 @@ def wait_until(fact):
 
 @pytest.fixture
 def interrupt(three, monkeypatch):
-    """Play a story once for each point that `choose` takes from the list of all. Returns the points that it reached."""
+    """Run a scenario once for each point that `choose` selects from the full list. Return the points reached."""
     monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
     monkeypatch.setattr("dbaccessor.client.local_reads.attachment._MIN_PAUSE_SECONDS", 0)
     monkeypatch.setattr("dbaccessor.client.sync.leader_check._DIAL_PAUSE_SECONDS", 0)
@@ -454,12 +454,12 @@ def test_an_exception_at_each_point(interrupt, story, kind):
     "file", ["sync/snapshot.py", "sync/session.py", "dbapi/sqlite3_rules.py", "dbapi/transactions.py"]
 )
 def test_an_exception_at_each_point_of_a_deferred_transaction(interrupt, file):
-    """The other files have their turn in shorter stories."""
+    """Shorter scenarios cover the other files."""
     interrupt(ReadThenWrite, lambda points: [point for point in points if point.file.endswith(file)])
 
 
 def on_replica(points):
-    """Return the points that other stories do not pass in the same way."""
+    """Return the points that other scenarios do not reach in the same way."""
     places = ("/local_transactions/", "/local_reads/", "core/replay.py", "sync/session.py", "base_connection.py")
     return [point for point in points if any(place in point.file for place in places)]
 
@@ -478,7 +478,7 @@ def test_an_exception_at_each_point_on_the_replica(interrupt, story):
 
 @pytest.mark.long
 @pytest.mark.timeout(600, method="thread")
-def test_a_storm_of_signals_doubles_nothing_and_hangs_nothing(three, monkeypatch):
+def test_signal_storm_causes_no_duplicates_or_hangs(three, monkeypatch):
     """Unlike above, further exceptions arrive while the client cleans up after the first."""
     monkeypatch.setattr("sys.unraisablehook", id)  # Some arrive in the warning about a dropped socket.
     calls = 1000

@@ -1,4 +1,4 @@
-"""A leader that was paused and deposed still has old data. No linearizable read ever returns it."""
+"""A leader that was paused and deposed still has stale data, which a linearizable read must never return."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def cluster(tmp_path: Path):
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory: pytest.TempPathFactory):
-    """Three controllers for all tests below that want them: whoever is frozen there goes on afterwards."""
+    """Three controllers shared by the tests below. Any controller that a test freezes is resumed afterwards."""
     with Cluster(tmp_path_factory.mktemp("three"), 62) as made:
         made.form(3)
         yield made
@@ -47,10 +47,11 @@ def database(cluster: Cluster, *numbers: int) -> Database:
 
 
 class Followed:
-    """A connector that remembers whom it took for the leader, and its connections there.
+    """A connector that records the node that it took for the leader, and its connections to that node.
 
-    A thawed leader hears first what was the first to arrive. `call_ahead` sends a question that nobody waits for, so
-    that it reads what is put behind that, however late, before it hears from the others that it leads no longer.
+    A thawed leader handles its connections in the order in which data arrived. `call_ahead` sends a request that nobody
+    waits for, so that the leader reads whatever is queued after it, however late, before it learns that it has been
+    deposed.
     """
 
     def __init__(self, inner: OutsideConnector) -> None:
@@ -80,7 +81,7 @@ class Followed:
         return connection
 
     async def leader_name(self, *, deadline: float) -> str:
-        """Report no leader. Otherwise the asker could leave the frozen one before the others have written."""
+        """Report no leader. Otherwise the caller could abandon the frozen leader before the others have written."""
         return ""
 
     def call_ahead(self) -> None:
@@ -90,7 +91,7 @@ class Followed:
                 self._called_ahead += 1
 
     def waits(self) -> bool:
-        """Whether an answer is awaited from a leader."""
+        """Whether a request to a leader is pending."""
         return any(connection.waiting for connection in self._connections)
 
 
@@ -116,10 +117,10 @@ async def read_past_a_thawing_leader(
     late: bool,
     enough: Callable[[list[tuple[int, int]]], bool],
 ) -> list[tuple[int, int]]:
-    """Freeze the leader with a question waiting before it, let another be elected and write, thaw the first.
+    """Freeze the leader with a request pending, let a new leader be elected and write, and then thaw the old one.
 
-    Return (what was answered, what the other had written) for each trial in which the question waited before the
-    frozen one. `late`: it is put only after the write was acknowledged.
+    Return (the response, the value that the new leader wrote) for each trial in which the request was queued at the
+    frozen leader. With `late`, the request is sent only after the write was acknowledged.
     """
     numbers = range(count)
     found: list[tuple[int, int]] = []
@@ -178,7 +179,7 @@ async def reading_in_a_transaction(where: Database) -> int:
 
 
 async def writing_nothing(where: Database) -> int:
-    """A write that finds nothing to do and tells why: how a lease is denied."""
+    """A write that finds nothing to do and reports why, as when a lease is denied."""
 
     async def claim(tx: Transaction) -> int:
         await tx.execute("UPDATE t SET v = -1 WHERE v < -1")
@@ -189,7 +190,7 @@ async def writing_nothing(where: Database) -> int:
 
 
 async def updating_to_the_same(where: Database) -> int:
-    """SQLite counts a row that gets the values it has, and writes no page: raft is never asked."""
+    """SQLite counts a row that is updated to its current values, but writes no page, so Raft is not involved."""
     seen = 0
 
     async def update(tx: Transaction) -> int:
@@ -288,7 +289,7 @@ def test_unconfirmed_reads_return_stale_values(three: Cluster, late: bool):
 
 
 class Held(Followed):
-    """Has a read's voters asked at once, and lets it be sent to the leader only when told."""
+    """Asks a read's voters immediately, but holds the read back from the leader until released."""
 
     def __init__(self, inner: OutsideConnector) -> None:
         super().__init__(inner)
@@ -308,7 +309,7 @@ class Held(Followed):
 
 
 class Asking(AsyncLeaderCheck):
-    """A confirmer that remembers whom it asked beside each read."""
+    """A confirmer that records which voters it asked concurrently with each read."""
 
     def __init__(self, members: Any) -> None:
         super().__init__(members)

@@ -1,4 +1,6 @@
-"""Statements that commit by themselves and wait at the same time, from threads and from tasks, on a real member.
+"""Concurrent autocommit statements from threads and tasks, on a real member.
+
+tests/functional/dbaccessor/dqlite/test_sharing_leader.py tests the leader's side.
 
 tests/functional/dbaccessor/dqlite/test_sharing_leader.py has the leader's rules.
 """
@@ -100,7 +102,7 @@ def start(request, empty, db):
 
 @pytest.fixture
 def together(db, start, senders):
-    """Let the statements wait for the write lock in this order. Returns each one's error or result."""
+    """Queue the statements for the write lock in this order. Return each one's error or result."""
 
     def run(*script):
         calls = []
@@ -176,7 +178,7 @@ def test_waiting_statements_get_their_own_rows(db, together):
 
 
 @pytest.mark.parametrize("value", ["7 up", 0.5, None, b"7"])
-def test_rows_that_fit_into_no_mark_come_from_a_transaction(db, senders, value):
+def test_rows_that_a_mark_cannot_hold_come_from_a_transaction(db, senders, value):
     db._session._client._close_idle(lambda _: True)
 
     for count in (1, 2):
@@ -240,7 +242,7 @@ def test_statements_run_alone_on_an_older_leader(db, start, senders, monkeypatch
 
 @pytest.mark.parametrize("obstacle", ["BEGIN IMMEDIATE", ""])
 def test_a_statement_that_misses_its_deadline_is_not_in_doubt(empty, db, senders, obstacle):
-    """It waits for another process's transaction, or else runs for ever."""
+    """It either waits for another process's transaction, or runs forever."""
 
     async def story():
         async with await dbaccessor.connect_async(**empty) as database:
@@ -267,7 +269,7 @@ def test_a_slow_statement_of_a_database_has_nearly_all_of_its_deadline(empty, db
         asyncio.run(story())
 
 
-def test_the_wait_for_the_write_lock_is_not_the_time_of_the_statement(empty, db, senders):
+def test_write_lock_wait_does_not_count_as_statement_time(empty, db, senders):
     with (
         contextlib.closing(dbaccessor.connect(**empty, autocommit=True, statement_seconds=0.5)) as own,
         ThreadPoolExecutor(1) as thread,
@@ -280,7 +282,7 @@ def test_the_wait_for_the_write_lock_is_not_the_time_of_the_statement(empty, db,
         assert write.result(30).rowcount == 1
 
 
-def test_a_planned_stop_waits_for_a_statement_that_is_on_its_way(empty, db, senders, monkeypatch):
+def test_planned_stop_waits_for_a_statement_in_flight(empty, db, senders, monkeypatch):
     async def story():
         async with await dbaccessor.connect_async(**empty) as database:
             monkeypatch.setattr(type(database._connector), "own_name", "member", raising=False)
@@ -319,7 +321,7 @@ APPEND = "UPDATE counter SET n = n * 10 + ?"
 
 @pytest.mark.parametrize("trouble", ["slow", "lost", "in a transaction"])
 def test_the_writes_of_a_database_keep_the_order_of_their_calls(empty, db, lose, monkeypatch, trouble):
-    """The first write has trouble, and a statement, a transaction and another statement follow it at once."""
+    """The first write hits a fault, and is immediately followed by a statement, a transaction and another statement."""
     send = Connection.send
     first = APPEND.replace("?", "1") + (" RETURNING 'text'" if trouble == "in a transaction" else "")
 

@@ -1,4 +1,4 @@
-"""Which statements follow a real change of leader. test_failover.py goes through the ways of sending one."""
+"""Which statements survive a real leader change. test_failover.py covers each way of sending a statement."""
 
 import asyncio
 import time

@@ -34,7 +34,7 @@ def connect(empty):
 
 @pytest.fixture
 def other(connect):
-    """It stands for another process, so it does not let a replay go first."""
+    """A connection that represents another process, so it does not give way to a replay."""
     made = connect()
     made._session._route.is_claimed = lambda connection: False
     made.executescript(SCHEMA)
@@ -98,7 +98,7 @@ def test_a_pragma_after_a_refused_write_reads_the_snapshot(reader, other):
     assert reader.execute("PRAGMA data_version").fetchone() == version
 
 
-def test_a_commit_without_a_mark_outdates_a_snapshot(reader, other):
+def test_commit_without_a_mark_invalidates_a_snapshot(reader, other):
     route = other._session._route
     with contextlib.closing(route.borrow(route.wait_deadline(), writes=True)) as connection:
         finish(connection.execute(ADD))
@@ -133,7 +133,7 @@ def test_a_lost_request_at_any_step_commits_once(connect, other, lose, text, arr
     assert count(other) == 1
 
 
-def test_a_lost_snapshot_goes_on_if_its_results_are_still_true(reader, other):
+def test_lost_snapshot_continues_if_its_results_are_still_valid(reader, other):
     lose_snapshot(reader)
     other.execute("INSERT INTO t VALUES (1)")
 
@@ -258,7 +258,7 @@ def test_no_update_is_lost_or_repeated_when_the_leader_is_killed(three):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("open_seconds", "mib"), [(0.3, 120), (5, 300)])
-def test_overlapping_readers_cost_no_leader(three, open_seconds, mib):
+def test_overlapping_readers_cause_no_leader_change(three, open_seconds, mib):
     done = threading.Event()
 
     def read(number):

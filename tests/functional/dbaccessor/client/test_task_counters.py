@@ -1,4 +1,4 @@
-"""What SQLite keeps in a connection does not pass between the tasks that share one."""
+"""SQLite's per-connection state does not leak between tasks that share a connection."""
 
 import asyncio
 

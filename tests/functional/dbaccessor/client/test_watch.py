@@ -32,7 +32,7 @@ async def take(changes, count):
 
 
 async def so_far(db, changes):
-    """Return the operation and key of each change up to now. A last row with the key -1 shows where that is."""
+    """Return the operation and key of each change so far. A final row with the key -1 marks the end."""
     await db.execute("INSERT INTO job (id) VALUES (-1)")
     seen = []
     while (change := await anext(changes)).key != (-1,):
@@ -149,7 +149,7 @@ def test_keys_of_every_type_come_back_exactly(play):
     play(story)
 
 
-def test_the_key_is_compared_by_its_bytes_and_no_column_passes_for_the_rowid(play):
+def test_keys_are_compared_bytewise_and_no_column_is_mistaken_for_the_rowid(play):
     async def story(db):
         await db.executescript("CREATE TABLE t (k COLLATE NOCASE PRIMARY KEY); CREATE TABLE u (RowId)")
         changes, unkeyed = await started(db, "t"), await started(db, "u")
@@ -208,7 +208,7 @@ def test_a_change_under_a_later_trigger_raises_changes_missed_once(play, body, e
     play(story)
 
 
-def test_a_watch_goes_on_if_it_sees_a_later_trigger_before_the_next_change(play):
+def test_watch_continues_if_it_sees_a_later_trigger_before_the_next_change(play):
     async def story(db):
         changes = await started(db)
         await db.executescript(f"INSERT INTO job VALUES (2, 0); {trigger('DELETE FROM job WHERE id = new.id')}")
@@ -282,7 +282,7 @@ def test_other_changes_of_the_schema_leave_a_watch_alone(play):
 
 @pytest.mark.parametrize("after", [None, "1-000000000000"])
 @pytest.mark.parametrize("columns", ["seq, note", "seq INTEGER PRIMARY KEY, tag, name, operation, key"])
-def test_a_table_of_the_user_with_the_name_of_the_log_is_left_alone(play, columns, after):
+def test_user_table_named_like_the_log_is_left_alone(play, columns, after):
     async def story(db):
         await db.executescript(f"CREATE TABLE Schema_Change ({columns}); INSERT INTO schema_change (seq) VALUES (1)")
         schema = await db.read("SELECT sql FROM sqlite_schema")
@@ -298,7 +298,7 @@ def test_a_table_of_the_user_with_the_name_of_the_log_is_left_alone(play, column
     play(story)
 
 
-def test_a_trigger_of_the_user_with_one_of_our_names_is_left_alone(play):
+def test_user_trigger_named_like_ours_is_left_alone(play):
     async def story(db):
         await db.execute("CREATE TRIGGER schema_change_insert_job AFTER INSERT ON job BEGIN SELECT 1; END")
 
@@ -309,7 +309,7 @@ def test_a_trigger_of_the_user_with_one_of_our_names_is_left_alone(play):
 
 
 async def watch_as_released(db):
-    """Make the log and the triggers of version 0.3.0, and return the first position."""
+    """Create the log and triggers as version 0.3.0 does, and return the first position."""
 
     def log(what, row, condition="true"):
         value = f'{row}."id"'
@@ -329,7 +329,7 @@ async def watch_as_released(db):
     return await db.scalar("SELECT seq || '-' || tag FROM schema_change")
 
 
-def test_a_released_watch_goes_on_and_gets_new_triggers(play):
+def test_watch_from_0_3_0_continues_and_gets_new_triggers(play):
     async def story(db):
         changes = db.watch("job", after=await watch_as_released(db))
         await db.execute("INSERT INTO job (id) VALUES (1), (x'00')")
@@ -349,7 +349,7 @@ def test_a_released_watch_goes_on_and_gets_new_triggers(play):
         f"{trigger('SELECT RAISE(IGNORE)')}; INSERT INTO job (id) VALUES (1)",
     ],
 )
-def test_what_released_triggers_got_wrong_raises_changes_missed(play, script):
+def test_unreliable_entries_from_0_3_0_triggers_raise_changes_missed(play, script):
     async def story(db):
         changes = db.watch("job", after=await watch_as_released(db))
 

@@ -21,7 +21,7 @@ from samples import timings
 
 
 class Questions:
-    """Stands in for asking a controller: it does not lead until `leads`, and an answer takes a moment."""
+    """Fakes a request to a controller, which is not the leader until `leads` is set, and responds after a delay."""
 
     def __init__(self, seconds: float = 0.01) -> None:
         self.count = self.at_once = self.most_at_once = 0
@@ -40,7 +40,7 @@ class Questions:
 
 
 async def reach(name: str, *, deadline: float) -> str:
-    """Stands in for a connection to the leader."""
+    """A fake connection to the leader."""
     return name
 
 
@@ -67,7 +67,7 @@ def test_concurrent_leader_searches_share_requests_and_back_off(monkeypatch: pyt
 
 
 class NodeManager:
-    """Stands in for the node of this process; `follows` is what it says."""
+    """A fake local node, which reports `follows` as its leader."""
 
     def __init__(self, follows: str = "") -> None:
         self.follows = follows
@@ -141,7 +141,7 @@ def test_failed_search_raises_not_ready_with_the_dial_error(monkeypatch: pytest.
     jumping_loop.run(play())
 
 
-def test_error_in_the_address_callback_is_raised_at_once():
+def test_error_in_the_address_callback_is_raised_immediately():
     async def play() -> None:
         with pytest.raises(ZeroDivisionError):
             await OutsideConnector(lambda: {"0": str(1 // 0)}).to_leader(deadline=soon(60))

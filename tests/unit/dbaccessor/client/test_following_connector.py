@@ -1,4 +1,4 @@
-"""What a program is told when the members that it knows have no leader."""
+"""The error that a program gets when the members that it knows have no leader."""
 
 import asyncio
 
@@ -11,7 +11,7 @@ from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer, Sighting
 
 
-def test_error_names_the_present_members_before_the_former_ones(monkeypatch):
+def test_error_names_current_members_before_former_ones(monkeypatch):
     async def ask(conversation, entry=0):
         if conversation.address != "db1":
             raise dial.DialError(f"{conversation.address} is silent")

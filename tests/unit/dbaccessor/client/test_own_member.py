@@ -1,4 +1,4 @@
-"""When a program takes its own member's hint, and when it searches for the leader by itself."""
+"""When a program uses its own member's hint, and when it searches for the leader itself."""
 
 import asyncio
 import contextlib

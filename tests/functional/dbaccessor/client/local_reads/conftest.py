@@ -1,4 +1,4 @@
-"""The replica of a follower among three members under TLS. tests/cluster has the fault runs."""
+"""Fixtures for a follower's replica in a three-member cluster with TLS. The fault tests are in tests/cluster."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A query with a function in Python works on one member, as it does on three."""
+"""A query that calls a Python function works with one member, as it does with three."""
 
 import contextlib
 import os
@@ -28,7 +28,7 @@ def connect(tmp_path, monkeypatch):
         yield connect
 
 
-def test_the_query_sees_each_commit_and_nothing_else_and_leaves_no_file(connect, tmp_path, monkeypatch):
+def test_query_sees_only_committed_data_and_leaves_no_file(connect, tmp_path, monkeypatch):
     reader = connect(detect_types=sqlite3.PARSE_DECLTYPES)
     writer = connect()
     writer.executescript("CREATE TABLE t (n, name)")
@@ -48,7 +48,7 @@ def test_the_query_sees_each_commit_and_nothing_else_and_leaves_no_file(connect,
         reader.execute("SELECT twice(1)")
 
 
-def test_the_members_regexp_stands_in_rather_than_copying_a_large_database(connect, monkeypatch):
+def test_builtin_regexp_is_used_instead_of_copying_a_large_database(connect, monkeypatch):
     def with_joker(pattern, text):
         return text == "joker" or re.search(pattern, text) is not None
 

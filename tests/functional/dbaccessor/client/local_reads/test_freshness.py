@@ -1,4 +1,4 @@
-"""When the replica answers a query, and that its answer is never too old."""
+"""When the replica serves a query, and that its result is never stale."""
 
 import asyncio
 import contextlib
@@ -40,7 +40,7 @@ def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, m
     assert three.status(three.follower)["local-reads"] == {"on": True, "reason": "", "lasting": False}
 
 
-def test_a_process_that_reads_no_more_gives_its_place_on_the_leader_back(three, pair):
+def test_idle_reader_releases_its_connection_to_the_leader(three, pair):
     replica = pair.local._session.reader._attachment._replica_client
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("dbaccessor.client.local_reads.attachment._UNUSED_SECONDS", 0)
@@ -74,7 +74,7 @@ def test_a_transaction_sees_its_writes_unlike_a_local_read(pair, answers):
     assert not answers
 
 
-def test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process(pair, requests):
+def test_relaxed_freshness_asks_the_leader_once_and_reads_own_writes(pair, requests):
     bounded, other = pair.connect(stale_seconds=3600), pair.connect()
     with dbaccessor.read_barrier():
         pair.until_local(pair.value)
@@ -89,7 +89,7 @@ def test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process(pair, 
     assert pair.value(bounded) == 2
 
 
-def test_the_cheaper_levels_read_the_writes_of_connections_without_local_reads(three, pair):
+def test_relaxed_freshness_sees_writes_from_connections_without_local_reads(three, pair):
     bounded = pair.connect(stale_seconds=3600)
     pair.remote.execute("UPDATE t SET a = 1")
     assert pair.value(bounded) == 1
@@ -104,7 +104,7 @@ def test_the_cheaper_levels_read_the_writes_of_connections_without_local_reads(t
         loop.run(db.__aexit__())
 
 
-def test_a_new_block_and_the_end_of_the_bound_ask_again(pair, monkeypatch):
+def test_new_barrier_or_expired_stale_seconds_asks_the_leader_again(pair, monkeypatch):
     monkeypatch.setattr(last_write, "note", lambda: None)  # The writes are then like those of another process.
     bounded = pair.connect(stale_seconds=0.001)
     for n in range(1, 4):
@@ -177,7 +177,7 @@ os.wait()
 """
 
 
-def test_django_shares_one_proof_for_a_request_also_after_a_fork(pair):
+def test_django_shares_one_proof_per_request_even_after_a_fork(pair):
     line = [sys.executable, "-c", DJANGO, json.dumps(pair.arguments)]
 
     said = subprocess.check_output(line, env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}, timeout=100)
@@ -186,7 +186,7 @@ def test_django_shares_one_proof_for_a_request_also_after_a_fork(pair):
 
 
 @pytest.mark.parametrize("pattern", [pytest.param("*", marks=pytest.mark.long), "*/*.sqlite-*"])
-def test_a_deleted_replica_gives_no_old_answer_and_is_built_again(three, pair, pattern):
+def test_deleted_replica_serves_no_stale_read_and_is_rebuilt(three, pair, pattern):
     pair.remote.execute("UPDATE t SET a = 1")
     pair.until_local(pair.value)
     home, reader = three.directory / shared_state.FOLDER, pair.local._session.reader
@@ -201,7 +201,7 @@ def test_a_deleted_replica_gives_no_old_answer_and_is_built_again(three, pair, p
     assert pair.until_local(lambda: (reader.close_idle(), pair.value())[1]) == 1
 
 
-def test_an_overwritten_replica_answers_no_query_and_is_built_again(three, pair, answers):
+def test_overwritten_replica_serves_no_query_and_is_rebuilt(three, pair, answers):
     pair.remote.execute("UPDATE t SET a = 1")
     pair.until_local(pair.value)
     path = shared_state.file_of(pair.local._session.reader._attachment._replica_client.folder, pair.name)

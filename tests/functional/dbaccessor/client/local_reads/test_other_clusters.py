@@ -1,4 +1,4 @@
-"""Local reads with a single member, and beside members of earlier releases."""
+"""Local reads with a single member, and in clusters with members from earlier releases."""
 
 import contextlib
 import os
@@ -28,7 +28,7 @@ def test_one_member_says_why_its_reads_go_to_the_leader(tmp_path):
 
 
 @pytest.mark.long
-def test_beside_version_0_3_0_reads_are_local_only_under_a_new_leader(tmp_path, released, answers):
+def test_with_0_3_0_members_reads_are_local_only_under_an_upgraded_leader(tmp_path, released, answers):
     with Members(tmp_path / "members", block=85) as members:
         members.start(0, local_reads=True)  # The founder leads.
         members.start(1, 2, library=released)

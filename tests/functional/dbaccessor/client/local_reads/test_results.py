@@ -152,7 +152,7 @@ def test_close_ends_a_half_read_query(pair, closed):
 
 
 @library_version.patched
-def test_opening_a_replica_beside_a_node_runs_no_callback_that_would_discard_an_exception():
+def test_opening_a_replica_in_a_node_process_runs_no_callback_that_would_discard_an_exception():
     native.load()
     tracer = Interrupter()
 
@@ -201,7 +201,7 @@ def test_declared_types_follow_a_migration_without_a_request_to_the_leader(pair,
         assert (result.returned.rows, result.declared_types) == (((5, 1, 5),) * 1500, (declared, "", declared))
 
 
-def test_declared_types_are_those_of_the_rows_if_a_migration_comes_between(pair, monkeypatch):
+def test_declared_types_match_the_rows_during_a_concurrent_migration(pair, monkeypatch):
     monkeypatch.setattr(library, "reports_declared_types", lambda: False)
     session = pair.local._session
     query = statements.read("SELECT a FROM t").with_types

@@ -1,4 +1,4 @@
-"""Three members under TLS, and a new database for each test. tests/cluster has the fault runs."""
+"""Fixtures for three members with TLS, and a new database for each test. The fault tests are in tests/cluster."""
 
 import logging
 

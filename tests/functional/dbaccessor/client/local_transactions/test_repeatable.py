@@ -1,4 +1,4 @@
-"""A statement stays on the replica if the leader can repeat it with the same effect, and otherwise moves."""
+"""A statement stays on the replica if the leader can repeat it with the same effect, and otherwise moves there."""
 
 import asyncio
 import os
@@ -77,7 +77,7 @@ def test_the_leader_stores_the_times_and_random_values_that_the_replica_has_used
     assert len({token for _, _, token in seen["made_up"]}) == 2
 
 
-def test_random_values_travel_with_their_part_and_end_with_it(site, monkeypatch):
+def test_random_values_are_sent_with_their_request_and_do_not_outlive_it(site, monkeypatch):
     monkeypatch.setattr(leader_requests, "MAX_INPUT_BYTES", 20)
     draw = "INSERT INTO made_up DEFAULT VALUES RETURNING *"
     with site.db.transaction():
@@ -114,7 +114,7 @@ def shift_leaders_time(monkeypatch, seconds):
     monkeypatch.setattr(leader_requests.Grant, "decode", lambda grant, at: decode(grant, at + int(seconds * 1e6)))
 
 
-def test_the_time_is_not_before_the_programs_after_a_grant_that_was_slow_to_arrive(three, monkeypatch):
+def test_current_time_is_not_behind_the_programs_clock_after_a_slow_grant(three, monkeypatch):
     def decode_late(*answer):
         time.sleep(0.02)
         return decode(*answer)
@@ -133,7 +133,7 @@ def test_the_time_is_not_before_the_programs_after_a_grant_that_was_slow_to_arri
     assert min(lags_ms) <= 0  # A stalled machine may exceed what the client compensates.
 
 
-def test_the_time_comes_from_the_leader_and_goes_on_within_the_transaction(site, monkeypatch):
+def test_current_time_comes_from_the_leader_and_advances_within_the_transaction(site, monkeypatch):
     shift_leaders_time(monkeypatch, -3600)
     with site.db.transaction():
         first = site.db.execute(f"SELECT {NOW}").scalar()
@@ -223,7 +223,7 @@ VIOLATIONS = {
 
 
 def violate(db, sql):
-    """Return all that a transaction sees of a violation, and whether it has stayed on the replica."""
+    """Return everything that a transaction sees of a violation, and whether it stayed on the replica."""
     db.execute("BEGIN")
     db.execute(ADD, ("news",))
     db.execute("INSERT INTO post (body) VALUES ('before')")
@@ -245,7 +245,7 @@ def test_a_violation_has_the_leaders_outcome_and_moves_only_if_it_leaves_changes
         assert violate(site.db, sql) == (on_leader, is_undone), sql
 
 
-def test_an_error_comes_at_its_statement_and_the_transaction_goes_on(site):
+def test_error_is_raised_at_its_statement_and_the_transaction_continues(site):
     with site.db.transaction():
         site.db.execute(ADD, ("news",))
         with pytest.raises(dbapi.IntegrityError, match="page.title"):
@@ -256,7 +256,7 @@ def test_an_error_comes_at_its_statement_and_the_transaction_goes_on(site):
 
 
 @pytest.mark.parametrize("is_replayed", [False, True])
-def test_executemany_keeps_the_rows_before_a_violation_and_stays(site, is_replayed):
+def test_executemany_keeps_the_rows_before_a_violation_and_stays_on_the_replica(site, is_replayed):
     with site.db.transaction():
         for sql, titles in (ADD, "abcbd"), ("INSERT INTO page (title, views) VALUES (?, random())", "efgfh"):
             with pytest.raises(dbapi.IntegrityError):
@@ -299,7 +299,7 @@ def test_a_full_text_index_is_sound_although_the_replica_has_written_other_pages
 @pytest.mark.parametrize(
     "write", ["UPDATE page SET views = random()", "INSERT INTO tag VALUES (1, hex(randomblob(8)), 0)"]
 )
-def test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica(three, monkeypatch, caplog, write, end):
+def test_leader_rejects_writes_whose_effect_differs_from_the_replica(three, monkeypatch, caplog, write, end):
     site = Site(three)
     before = content(site.remote)
     monkeypatch.setattr(site.db._session._overlays, "_paused_until", 0)  # This ends the pause after the test.

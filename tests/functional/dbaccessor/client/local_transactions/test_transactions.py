@@ -1,4 +1,4 @@
-"""Transactions on the replica of one of three members under TLS. tests/cluster has the fault runs."""
+"""Transactions on the replica in a three-member cluster with TLS. The fault tests are in tests/cluster."""
 
 import contextlib
 import os
@@ -70,7 +70,7 @@ def test_a_transaction_sees_each_earlier_commit_of_another_machine(site, monkeyp
             assert obstacle(site.db) is None
 
 
-def test_an_upsert_has_a_lastrowid_only_if_it_inserts_also_in_a_replay(site):
+def test_upsert_has_a_lastrowid_only_if_it_inserts_even_in_a_replay(site):
     upsert = f"{ADD} ON CONFLICT DO UPDATE SET views = 1"
     with site.db.transaction():
         assert site.db.execute("INSERT INTO history (rowid) VALUES (2)").lastrowid == 2
@@ -216,7 +216,7 @@ def test_a_python_function_reads_the_writes_of_its_transaction(site):
     assert site.titles() == ["home", "news"]
 
 
-def test_a_python_function_never_takes_the_place_of_sqlites_in_a_write(site):
+def test_python_function_never_overrides_a_builtin_in_a_write(site):
     called = []
     site.db.create_function("upper", 1, called.append, deterministic=True)
     with site.db.transaction():
@@ -272,7 +272,7 @@ def test_under_gevent_local_statements_let_other_greenlets_run(site):
     assert subprocess.check_output(line, env=environment, text=True, timeout=60) == "True None\n"
 
 
-def test_a_forgotten_transaction_lets_go_of_the_replica(three, site):
+def test_abandoned_transaction_releases_the_replica(three, site):
     db = site.connect(idle_seconds=0.1)
     db.execute("BEGIN IMMEDIATE")
     connection = db._session.transaction.work._overlay.connection
@@ -316,7 +316,7 @@ def test_an_exception_that_leaves_the_overlay_locked_reaches_the_program(site, m
     assert site.titles() == ["home", "news"]
 
 
-def test_a_python_function_waits_for_the_replica_or_asks_for_a_repetition(site, monkeypatch):
+def test_python_function_waits_for_the_replica_or_asks_for_a_retry(site, monkeypatch):
     has_leaders_state = ReplicaClient.has_leaders_state
 
     def close_once(replica_client, *arguments):
@@ -356,7 +356,7 @@ def test_a_transaction_waits_for_the_replica_only_once_it_calls_a_function(site,
     assert site.titles() == ["home", "news"]
 
 
-def test_a_regexp_for_which_the_member_stands_in_waits_for_no_replica(site, monkeypatch):
+def test_regexp_that_the_member_can_replace_does_not_wait_for_the_replica(site, monkeypatch):
     site.db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
     with without_replica(site, monkeypatch), site.db.transaction():
         site.db.execute(ADD, ("news",))

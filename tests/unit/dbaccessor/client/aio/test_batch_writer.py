@@ -151,7 +151,7 @@ def test_value_that_json_cannot_carry_is_refused_before_batching(value: object):
     hold(play)
 
 
-def test_a_full_queue_refuses_at_once(monkeypatch: pytest.MonkeyPatch):
+def test_full_queue_rejects_immediately(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(batch_writer, "MAX_WAITING", 3)
 
     async def play(node: SqliteNode, committer: GroupCommit) -> None:

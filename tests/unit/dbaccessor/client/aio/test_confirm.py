@@ -101,7 +101,7 @@ def test_other_voters_are_asked_if_the_first_does_not_confirm(answer: object):
     hold(play)
 
 
-def test_a_connection_to_a_voter_that_broke_is_replaced_at_once():
+def test_broken_voter_connection_is_replaced_immediately():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await database.read("SELECT n FROM t")
         for connection in rest[0].connections:

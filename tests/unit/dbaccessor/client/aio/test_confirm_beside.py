@@ -1,4 +1,4 @@
-"""Reads that are confirmed "beside": the voters are asked in parallel, in one round trip."""
+"""Reads that are confirmed concurrently ("beside"): the voters are asked in parallel, in one round trip."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def answering(node: FakeNode, rest: list[FakeNode], **answers: object) -> None:
 
 
 def naming_these(node: FakeNode, voters: list[FakeNode], others: list[FakeNode] = []) -> bytes:  # noqa: B006
-    """Return the leader's list of members with these other voters and these spares."""
+    """Return the leader's member list, with these other voters and these spares."""
     return members(
         (7, node.name, VOTER),
         *((int(n.name[-1]), n.name, VOTER) for n in voters),
@@ -65,7 +65,7 @@ def telling(nodes: list[FakeNode], word: object) -> None:
 
 
 def denying(nodes: list[FakeNode]) -> None:
-    """Make these nodes follow another leader, also when they are asked after the read."""
+    """Make these nodes follow another leader, even when they are asked after the read."""
     for node in nodes:
         node.script = reporting_leader(1, "controller-1-1")
 
@@ -76,7 +76,7 @@ def naming_nine(node: FakeNode, rest: list[FakeNode]) -> tuple[Member, ...]:
 
 
 def once(order: list[str]) -> list[str]:
-    """Return the requests without repeats: after a read all other voters are asked, and the first answers may do."""
+    """Return the requests without duplicates. After a read all other voters are asked, but the first may suffice."""
     return list(dict.fromkeys(word for word in order if word != "terms"))
 
 
@@ -305,7 +305,7 @@ def test_read_without_rows_raises_not_ready_at_its_deadline():
     hold(play)
 
 
-def test_read_is_unconfirmed_beside_if_only_two_voters_remain():
+def test_read_is_not_confirmed_concurrently_if_only_two_voters_remain():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         two = naming_these(node, rest[:1], rest[1:])
@@ -346,7 +346,7 @@ def test_late_term_report_about_the_previous_leader_is_ignored():
         late[0].set_result(TermReport(5, 7, 5))
         await asyncio.sleep(0.01)
         assert round_ is not None
-        assert confirmer._led == 0
+        assert confirmer._led_term == 0
         confirmer.close()
 
     hold(play)
@@ -359,7 +359,7 @@ def test_term_reported_after_sending_does_not_confirm_that_read():
         await round_.outcome(5)
         assert round_.confirmed_by == {rest[0].name}
         round_.record(confirmer._term_servers[rest[1].name], TermReport(5, 7, 5))
-        assert confirmer._led == 5
+        assert confirmer._led_term == 5
         assert round_.confirmed_by == {rest[0].name}
         confirmer.close()
 
@@ -377,7 +377,7 @@ def test_silent_voter_is_not_asked_for_terms_by_every_read():
     hold(play)
 
 
-def test_only_the_own_node_is_asked_if_it_confirms():
+def test_only_the_local_node_is_asked_if_it_confirms():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         node.own_name = rest[1].name
         await met(database)
@@ -425,7 +425,7 @@ def test_voter_without_terms_is_not_dialled_by_every_read(monkeypatch: pytest.Mo
     hold(play)
 
 
-def test_refused_read_is_confirmed_beside_too():
+def test_refused_read_is_also_confirmed_concurrently():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
         answering(node, rest, query=failure(1, "no such table"))
@@ -506,10 +506,10 @@ async def knowing(node: FakeNode) -> AsyncLeaderCheck:
     """Return a new confirmer that knows the voters and a term, to test events between its request and the read."""
     confirmer = AsyncLeaderCheck(node)
     connection = await node.connect()
-    while not confirmer._led:
+    while not confirmer._led_term:
         await confirmer.confirm(connection, await connection.cluster(), deadline=soon())
         await asyncio.sleep(0.01)
-    assert confirmer._led == 1
+    assert confirmer._led_term == 1
     return confirmer
 
 
@@ -538,7 +538,7 @@ def test_epoch_change_during_a_round_leaves_the_read_unconfirmed():
         assert not await confirmer.is_confirmed(round_, connection, told)
         # Nor does anybody ask for a connection that was made under the earlier one, nor believe its terms.
         assert confirmer.ask_beside(connection) is None
-        assert confirmer._led == 0
+        assert confirmer._led_term == 0
         confirmer.close()
 
     hold(play)

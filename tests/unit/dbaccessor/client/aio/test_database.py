@@ -151,7 +151,7 @@ def test_commit_that_provably_failed_retries_the_transaction(trouble: object):
     hold_database(play)
 
 
-def test_a_refused_statement_is_raised_at_once():
+def test_refused_statement_raises_immediately():
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(INSERT=failure(19, "constraint failed"))
         with pytest.raises(errors.Refused, match="constraint"):
@@ -347,7 +347,7 @@ def test_invalid_read_raises_refused_without_a_retry():
     hold_database(play)
 
 
-def test_reads_beside_a_transaction_have_a_connection_of_their_own():
+def test_reads_during_a_transaction_use_their_own_connection():
     async def play(node: FakeNode, database: Database) -> None:
         async with database.transaction():
             await database.read("SELECT n FROM t")

@@ -1,4 +1,4 @@
-"""What emptying a database costs."""
+"""The cost of emptying a database."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from fakes.sqlite_database import SqliteDatabase
 
 
 def test_emptying_a_large_database_changes_few_of_its_pages(tmp_path: Path):
-    """Each changed page is in the raft entry, and a large entry can cost the leader its leadership."""
+    """Each changed page is in the Raft entry, and a large entry can cost the leader its leadership."""
     database = SqliteDatabase()
     database.sqlite = sqlite3.connect(tmp_path / "large", isolation_level=None)
     database.sqlite.execute("PRAGMA journal_mode = WAL")

@@ -12,7 +12,7 @@ from dbaccessor.client.aio.shared_query import SharedQuery
 
 
 class Source:
-    """Answers with how often it was asked; each answer waits for `go`."""
+    """Returns the number of times that it has been called. Each call waits for `go`."""
 
     def __init__(self) -> None:
         self.asked = 0

@@ -129,7 +129,7 @@ def test_silent_leader_found_by_one_database_is_skipped_by_others(monkeypatch: p
     play_with_a_frozen_leader("", play)
 
 
-def test_repeatedly_slow_connection_has_one_suspicion_task(monkeypatch: pytest.MonkeyPatch):
+def test_repeatedly_slow_connection_has_one_monitor_task(monkeypatch: pytest.MonkeyPatch):
     """A committer sends its next request at once, so its connection always has one in flight."""
     monkeypatch.setattr(pool, "_ASK_PAUSE_SECONDS", 0.01)
 
@@ -141,12 +141,12 @@ def test_repeatedly_slow_connection_has_one_suspicion_task(monkeypatch: pytest.M
         asking = asyncio.create_task(connection.query("SELECT n FROM t", deadline_seconds=60))
         for _ in range(5):
             await asyncio.sleep(0)
-            connections._suspect(connection)
-        assert len(connections._suspicions) == 1
+            connections._start_monitor(connection)
+        assert len(connections._monitors) == 1
         asking.cancel()
         await asyncio.gather(asking, return_exceptions=True)
         async with asyncio.timeout(10):
-            while connections._suspicions:
+            while connections._monitors:
                 await asyncio.sleep(0.005)
 
     hold_database(play)

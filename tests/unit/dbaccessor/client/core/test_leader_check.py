@@ -1,4 +1,4 @@
-"""The proof that voters may be asked in parallel with a read, checked on a randomised model of raft."""
+"""The proof that voters may be asked in parallel with a read, checked on a randomised model of Raft."""
 
 from __future__ import annotations
 

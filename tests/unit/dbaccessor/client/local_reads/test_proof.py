@@ -1,4 +1,4 @@
-"""The proof of local reads, checked on a randomised model of raft with reads on the leader beside them."""
+"""The proof of local reads, checked on a randomised model of Raft with concurrent reads on the leader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When a program may read the replica. The applier's server is real; the answers of the other members are given."""
+"""When a program may read the replica. The applier's server is real, and the other members' responses are faked."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def test_the_members_own_newer_term_forbids_the_read(machine: Machine):
 
 
 @pytest.mark.parametrize("event", ["the node stops", "the process dies", "the offer is withdrawn", "a new epoch"])
-def test_the_shared_words_count_only_while_they_are_kept(machine: Machine, event: str):
+def test_shared_state_is_trusted_only_while_the_applier_maintains_it(machine: Machine, event: str):
     assert machine.is_fresh()
     {
         "the node stops": machine.terms.end,
@@ -152,7 +152,7 @@ def test_a_replica_of_another_epoch_than_the_leaders_is_not_used(machine: Machin
         machine.replica.dial(LEADER)
 
 
-def test_a_late_answer_of_the_applier_answers_no_later_request(machine: Machine):
+def test_late_applier_response_is_not_used_for_a_later_request(machine: Machine):
     assert not machine.replica.has_intact_files("main")
     machine.server.answer(machine.server.receive(30), is_yes=True)
 

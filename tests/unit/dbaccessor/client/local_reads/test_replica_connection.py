@@ -1,4 +1,4 @@
-"""The guards of a query on the replica. They hold even for a statement that the check of statements would refuse."""
+"""The guards on a replica query. They apply even to a statement that statement validation would reject."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def run(connect):
     ],
     ids=lambda sql: sql[:40],
 )
-def test_what_writes_attaches_or_describes_the_replica_raises(run, writer, tmp_path: Path, sql: str):
+def test_statements_that_write_attach_or_describe_the_replica_raise(run, writer, tmp_path: Path, sql: str):
     with pytest.raises(sqlite3.Error):
         run(sql.format(folder=tmp_path))
 
@@ -95,7 +95,7 @@ def test_a_column_whose_values_libdqlite_changes_leaves_the_database_to_the_lead
             run("SELECT a FROM t")
 
 
-def test_an_endless_query_ends_at_its_deadline_also_while_it_streams(run):
+def test_endless_query_stops_at_its_deadline_even_while_streaming(run):
     with pytest.raises(errors.NotReady, match="did not finish in time"):
         run(f"{NUMBERS} SELECT count(*) FROM n", 0.01)
     rows = run(f"{NUMBERS} SELECT i FROM n WHERE i < 1500", 0.3)

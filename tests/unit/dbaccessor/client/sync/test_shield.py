@@ -1,4 +1,4 @@
-"""A step on a thread of its own."""
+"""Running an operation in its own thread."""
 
 import subprocess
 import sys
