@@ -76,13 +76,13 @@ Time = datetime.time
 Timestamp = datetime.datetime
 DateFromTicks = datetime.date.fromtimestamp
 TimestampFromTicks = datetime.datetime.fromtimestamp
-# SQLite's values have types, but its result columns have none. So `Cursor.description` never has one of these.
+# SQLite values have types, but result columns do not, so these never appear in `Cursor.description`.
 STRING = str
 BINARY = bytes
 NUMBER = float
 DATETIME = datetime.datetime
 ROWID = int
-# These are sqlite3's own, as are the constants PARSE_… and SQLITE_…. So an adapter or converter applies to both.
+# These names, and the PARSE_… and SQLITE_… constants, come from sqlite3, so adapters and converters apply to both.
 _SHARED = (
     "PrepareProtocol",
     "adapt",

@@ -1,6 +1,6 @@
 """Runs `executemany` without a round trip for each row.
 
-Many rows of a plain INSERT go into one statement. Those of any other write go as a series of requests.
+For a plain INSERT, many rows are combined into one statement. Other writes are sent as a series of requests.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dbaccessor.sql.values import Value
 
 _MIN_ROWS: Final = 4  # A batch takes three round trips.
 _MAX_VALUES: Final = 4000
-# Rows of a slow iterator are sent after this time, because the leader ends a transaction that is idle.
+# Rows from a slow iterator are flushed after this long, because the leader aborts an idle transaction.
 _MAX_WAIT_SECONDS: Final = 0.5
 # SQLite checks foreign keys at the end of a statement, so a later row of a batch could hide an earlier row's violation.
 # That needs a table (?1) that refers to itself, or else a trigger, or rows that overwrite others (?2).
@@ -31,7 +31,7 @@ _MAY_HIDE_VIOLATION: Final = """
             SELECT 1 FROM object WHERE tbl_name = ?1 COLLATE NOCASE AND name NOT GLOB 'schema_change_*'
                 AND (?2 OR type = 'trigger' OR sql LIKE '%conflict%replace%'))
 """
-# The rows behind a failing one of a series run too, and are then taken back. None of them may end the transaction.
+# In a series, the rows after a failing row also run, and are then rolled back. None of them may end the transaction.
 _MAY_END_TRANSACTION: Final = """
     SELECT EXISTS (
         SELECT 1 FROM (SELECT sql FROM main.sqlite_schema UNION ALL SELECT sql FROM temp.sqlite_schema)
@@ -55,9 +55,9 @@ class Batch:
         self._check_open = check_open
         self._is_safe = None if foreign_keys else True  # Whether one INSERT fails whenever one of its rows would.
         self._fits_series = None if series.fits(statement) else False
-        self._around = _around_row(statement)
+        self._prefix_and_suffix = _around_row(statement)
         self._max_rows = series.MAX_CALLS
-        if self._around is not None:
+        if self._prefix_and_suffix is not None:
             self._max_rows = min(self._max_rows, _MAX_VALUES // len(statement.parameters))
         self._rows: list[tuple[Value, ...]] = []
         self._bytes = 0
@@ -84,15 +84,16 @@ class Batch:
             self._send_by = time.monotonic() + _MAX_WAIT_SECONDS
 
     def flush_for_iterator(self) -> None:
-        """Send the rows before a call of the iterator. That may catch an error, so each later flush raises it too."""
+        """Flush before a call that the iterator makes. It may catch an error, so every later flush raises it again."""
         try:
             self.flush()
         except errors.DbAccessorError as error:
-            self._failure = type(error)(str(error), code=error.code)  # Without the traceback, which has the connection.
+            # Omit the traceback, which references the connection.
+            self._failure = type(error)(str(error), code=error.code)
             raise
 
     def _send(self, rows: list[tuple[Value, ...]]) -> None:
-        self._transactions.check_writable()  # Otherwise the queries below would take a snapshot for a refused write.
+        self._transactions.check_writable()  # Otherwise the queries below would take a snapshot for a rejected write.
         if len(rows) >= _MIN_ROWS and self._can_insert_together():
             if self._insert_together(rows):
                 self._transactions.counters.count_only_last_row()
@@ -110,21 +111,24 @@ class Batch:
             self.rows_affected += self._run(self._statement, values).rows_affected
 
     def _can_insert_together(self) -> bool:
-        if self._around is not None and self._is_safe is None:
+        if self._prefix_and_suffix is not None and self._is_safe is None:
             self._is_safe = not self._may_hide_violation()
-        return self._around is not None and bool(self._is_safe)
+        return self._prefix_and_suffix is not None and bool(self._is_safe)
 
     def _insert_together(self, rows: list[tuple[Value, ...]]) -> bool:
-        """Return False if nothing was inserted. As in sqlite3, the rows before a failing one must stay."""
-        assert self._around is not None
+        """Insert the rows in one statement. Return False if that fails, having inserted nothing.
+
+        The caller then inserts them one at a time because, as in sqlite3, the rows before a failing one must be kept.
+        """
+        assert self._prefix_and_suffix is not None
         row = f"({','.join('?' * len(rows[0]))})"
         try:
-            together = statements.read(",".join([row] * len(rows)).join(self._around))
+            statement = statements.read(",".join([row] * len(rows)).join(self._prefix_and_suffix))
         except errors.Refused:
             return False
         self._run(statements.read("SAVEPOINT executemany"), ())
         try:
-            result = self._run(together, tuple(value for values in rows for value in values))
+            result = self._run(statement, tuple(value for values in rows for value in values))
         except errors.Refused as error:
             try:
                 self._run(statements.read("ROLLBACK TO executemany"), ())
@@ -143,22 +147,22 @@ class Batch:
 
 
 def can_read_ahead(many: object) -> bool:
-    """Return False for an iterator. After an error, a program may go on with it, and would miss the rows of a batch."""
+    """Return False for an iterator, because a program that resumes it after an error would miss the batched rows."""
     return isinstance(many, list | tuple | set | frozenset | collections.deque | MappingView)
 
 
 @functools.lru_cache(maxsize=32)
 def _around_row(statement: Statement) -> tuple[str, str] | None:
     """Return the text before and after the row, if the statement inserts one row that has only its parameters."""
-    found = tokens.split(statement.sql)
+    sql_tokens = tokens.split(statement.sql)
     count = len(statement.parameters)
-    at = next((at for at, token in enumerate(found) if token.is_word("VALUES")), len(found))
-    row = found[at + 1 : at + 2 * count + 2]
-    rest = found[at + 2 * count + 2 :]
+    index = next((index for index, token in enumerate(sql_tokens) if token.is_word("VALUES")), len(sql_tokens))
+    row = sql_tokens[index + 1 : index + 2 * count + 2]
+    rest = sql_tokens[index + 2 * count + 2 :]
     is_plain = (
-        found[0].is_word("INSERT", "REPLACE")
+        sql_tokens[0].is_word("INSERT", "REPLACE")
         and not statement.returning
-        and not any(token.is_word("SELECT") for token in found)
+        and not any(token.is_word("SELECT") for token in sql_tokens)
         and [token.text for token in row[::2]] == ["(", *[","] * (count - 1), ")"]
         and [(token.kind, token.text) for token in row[1::2]]
         == [("named", name) if name else ("mark", "?") for name in statement.parameters]

@@ -15,10 +15,10 @@ _T = TypeVar("_T")
 
 
 class Block(Generic[_T]):
-    """Does what `contextlib.contextmanager` does, but the generator always ends with the `with` statement.
+    """Like `contextlib.contextmanager`, but guarantees that the generator ends with the `with` statement.
 
-    If a signal handler raises within contextlib, the generator lives as long as that exception. Its transaction would
-    stay open meanwhile, and swallow the statements of the program's `except` clause.
+    If a signal handler raises inside contextlib, the generator stays alive as long as that exception does. Its
+    transaction would remain open, and swallow the statements in the program's `except` clause.
     """
 
     def __init__(self, make_steps: Callable[[], Generator[_T]]) -> None:
@@ -35,7 +35,7 @@ class Block(Generic[_T]):
         self._manager.__exit__(*failure)
 
     def abort(self) -> None:
-        """End the block as an exception would, unless it has ended."""
+        """End the block as an exception would, unless it has already ended."""
         self._steps.close()
 
     def __call__(self, function: Callable[_P, _R]) -> Callable[_P, _R]:

@@ -1,4 +1,4 @@
-"""The statements before and after a `transaction` block. An exception at any line leaves no part of it committable."""
+"""Begins and ends a `transaction` block, so that an exception at any line leaves no part of it committable."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dbaccessor.support import interruptions
 
 
 class _Connection(Protocol):
-    """What a block uses of `dbaccessor.dbapi.Connection`."""
+    """The subset of `dbaccessor.dbapi.Connection` that a block uses."""
 
     _transactions: Transactions
 
@@ -53,8 +53,8 @@ def as_savepoint(connection: _C) -> Generator[_C]:
                 connection._run("ROLLBACK TO block", ())
                 connection._run("RELEASE block", ())
                 is_released = True
-            except exceptions.Unavailable as lost:  # The whole transaction is rolled back.
-                interruptions.pass_on(lost)
+            except exceptions.Unavailable as error:  # The whole transaction is rolled back.
+                interruptions.pass_on(error)
             raise
         connection._run("RELEASE block", ())
         is_released = True

@@ -1,4 +1,4 @@
-"""PRAGMA case_sensitive_like, which turns each LIKE into GLOB.
+"""Emulates PRAGMA case_sensitive_like by rewriting each LIKE as GLOB.
 
 SQLite's own pragma would also change a LIKE in an index or a CHECK, and the index would no longer match its table.
 """
@@ -16,10 +16,11 @@ from dbaccessor.sql import tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.tokens import Token
 
-# The steps from a pattern of LIKE to one of GLOB. After the first three, no text has two wildcards in brackets.
+# The replacements that convert a LIKE pattern to a GLOB pattern. After the first three, the text never has two
+# wildcards in brackets, so those sequences can serve as placeholders.
 _QUOTING: Final = (("[", "[[]"), ("*", "[*]"), ("?", "[?]"))
 _WILDCARDS: Final = (("%", "*"), ("_", "?"))
-_STAND_INS: Final = ("[**]", "[??]", "[*?]")
+_PLACEHOLDERS: Final = ("[**]", "[??]", "[*?]")
 _PLAIN_LIKE: Final = (
     "with PRAGMA case_sensitive_like, use the form x LIKE (pattern) ESCAPE '\\', where any ESCAPE is followed by a"
     " literal, or use GLOB"
@@ -28,7 +29,7 @@ _SCHEMA_WITH_LIKE: Final = "SELECT name, sql FROM sqlite_schema WHERE instr(lowe
 
 
 class CaseSensitiveLike(rewriting.Rewrite):
-    """While the pragma is on, rewrites LIKE in a statement, and refuses it in a definition."""
+    """While the pragma is on, rewrites LIKE in statements, and rejects it in schema definitions."""
 
     triggers = ("like",)
     sees_definitions = True
@@ -46,38 +47,38 @@ class CaseSensitiveLike(rewriting.Rewrite):
 
 
 def check_schema(query: Callable[[str], Rows]) -> None:
-    """Raise NotSupportedError if a definition has LIKE."""
+    """Raise NotSupportedError if a schema definition uses LIKE."""
     for name, sql in query(_SCHEMA_WITH_LIKE):
         _check_definition(name, tokens.split(sql))
 
 
-def _check_definition(name: str, found: Sequence[Token]) -> None:
-    if any(token.is_word("LIKE") for token in found):
+def _check_definition(name: str, sql_tokens: Sequence[Token]) -> None:
+    if any(token.is_word("LIKE") for token in sql_tokens):
         raise NotSupportedError(
             f"PRAGMA case_sensitive_like cannot apply to the LIKE in {name}, which is shared by all connections: use"
             " GLOB"
         )
 
 
-def _as_glob(sql: str, found: Sequence[Token]) -> Iterator[Edit]:
-    padded = [*found, *[Token("end", "", -1, len(sql), len(sql))] * 3]
-    for at in (at for at, token in enumerate(found) if token.is_word("LIKE")):
-        after = rewriting.skip_pattern(padded, at + 1, _PLAIN_LIKE)
-        start = end = padded[after - 1].end
+def _as_glob(sql: str, sql_tokens: Sequence[Token]) -> Iterator[Edit]:
+    padded = [*sql_tokens, *[Token("end", "", -1, len(sql), len(sql))] * 3]
+    for index in (index for index, token in enumerate(sql_tokens) if token.is_word("LIKE")):
+        next_index = rewriting.skip_pattern(padded, index + 1, _PLAIN_LIKE)
+        start = end = padded[next_index - 1].end
         steps = [*_QUOTING, *_WILDCARDS]
-        if padded[after].is_word("ESCAPE"):
-            literal = padded[after + 1]
-            after = after + 2
+        if padded[next_index].is_word("ESCAPE"):
+            literal = padded[next_index + 1]
+            next_index = next_index + 2
             if not re.fullmatch(r"'[^][*?%_']'", sql[literal.start : literal.end]):
                 raise NotSupportedError(_PLAIN_LIKE)
             end = literal.end
             escape = literal.text
-            escaped = list(zip((escape, "%", "_"), _STAND_INS, strict=True))
-            steps[3:3] = [*((escape + plain, stand_in) for plain, stand_in in escaped), (escape, "")]
-            steps += [(stand_in, plain) for plain, stand_in in escaped]
-        if padded[after].is_word("COLLATE") or not (
-            padded[after].kind in ("word", "end") or rewriting.is_sign(padded[after], ",)=!")
+            escaped = list(zip((escape, "%", "_"), _PLACEHOLDERS, strict=True))
+            steps[3:3] = [*((escape + plain, placeholder) for plain, placeholder in escaped), (escape, "")]
+            steps += [(placeholder, plain) for plain, placeholder in escaped]
+        if padded[next_index].is_word("COLLATE") or not (
+            padded[next_index].kind in ("word", "end") or rewriting.is_sign(padded[next_index], ",)=!")
         ):
             raise NotSupportedError(_PLAIN_LIKE)
-        yield Edit(found[at].start, found[at].end, "GLOB " + "replace(" * len(steps))
+        yield Edit(sql_tokens[index].start, sql_tokens[index].end, "GLOB " + "replace(" * len(steps))
         yield Edit(start, end, "".join(f", '{old}', '{new}')" for old, new in steps))

@@ -1,4 +1,4 @@
-"""The calls that give a program its database. docs/how-to/use-from-python.md shows them."""
+"""The `connect` and `connect_async` entry points. See docs/how-to/use-from-python.md."""
 
 from __future__ import annotations
 
@@ -57,9 +57,9 @@ def connect(
     """Return a DB-API connection to a replicated database. It raises the exceptions of `dbaccessor.dbapi`.
 
     With `directory`, `address` and `members`, this machine is a member: the first call starts it, waits until the
-    cluster serves, and creates the database. With only `directory`, `members` or `tls`, this process is a client.
-    docs/reference/dbapi.md describes the other arguments. From `timeout` on, they are those of sqlite3.
-    With `like_sqlite3`, the connection behaves like one of `dbaccessor.sqlite3`.
+    cluster is available, and creates the database. With only `directory`, `members` or `tls`, this process is a client.
+    docs/reference/dbapi.md describes the other arguments. Those from `timeout` onwards are the same as in sqlite3. With
+    `like_sqlite3`, the connection behaves like a `dbaccessor.sqlite3` connection.
     """
     try:
         clusters.refuse_during_shutdown()
@@ -124,8 +124,8 @@ def _like_sqlite3(factory: Callable[..., Connection]) -> Callable[..., Connectio
 def start(**arguments: Any) -> clusters.Cluster:
     """Start the member that `connect` would start with these arguments, without waiting for it. Raises Refused."""
     options = {name: arguments[name] for name in arguments.keys() & Options.__optional_keys__}
-    place = arguments.get("directory"), arguments.get("address"), arguments.get("members", ())
-    return clusters.get(settings.parse(*place, **options))
+    location = arguments.get("directory"), arguments.get("address"), arguments.get("members", ())
+    return clusters.get(settings.parse(*location, **options))
 
 
 async def connect_async(
@@ -138,10 +138,10 @@ async def connect_async(
     stale_seconds: float = 0,
     **options: Unpack[Options],
 ) -> Database:
-    """Do what `connect` does, but return a `Database` for this event loop. It raises the errors of `dbaccessor`."""
+    """Like `connect`, but return a `Database` for this event loop. It raises the errors of `dbaccessor`."""
     freshness.check_staleness(stale_seconds)
-    parsed = settings.parse(directory, address, members, **options)
-    cluster = await blocking.call(lambda: clusters.get(parsed))
+    parsed_settings = settings.parse(directory, address, members, **options)
+    cluster = await blocking.call(lambda: clusters.get(parsed_settings))
     await blocking.call(lambda: cluster.prepare(database, start_seconds))
     gate = functools.partial(_require, cluster, database)
     if cluster.reader is not None:

@@ -1,7 +1,7 @@
-"""The connection of PEP 249, with the interface of sqlite3. docs/reference/dbapi.md describes it.
+"""The PEP 249 connection, with sqlite3's interface. See docs/reference/dbapi.md.
 
-It decides which thread and process may call now, and raises the exceptions of PEP 249. Its `Rules` decide about
-transactions, and its `Runner` runs the statements.
+It controls which thread and process may make a call, and raises PEP 249 exceptions. Its `Rules` decide when
+transactions begin and end, and its `Runner` runs the statements.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ _Method = TypeVar("_Method", bound=Callable[..., Any])
 
 
 def exclusive(method: _Method) -> _Method:
-    """Let a method of `Connection` keep other threads out, and raise the exceptions of PEP 249.
+    """Decorate a `Connection` method so that it holds the connection's lock and raises PEP 249 exceptions.
 
-    This is no context manager, because an exception within one that is written in Python would leave the lock held.
+    This is not a context manager, because an exception inside one written in Python would leave the lock held.
     """
 
     @functools.wraps(method)
@@ -50,7 +50,7 @@ def exclusive(method: _Method) -> _Method:
         with self._lock:
             self._last_thread = threading.get_ident()
             transactions = self._transactions
-            if transactions.is_waiting:  # Each call would take the other's answer, even for a COMMIT.
+            if transactions.is_waiting:  # Each call would receive the other's response, even for a COMMIT.
                 raise exceptions.ProgrammingError(_INTERRUPTED)
             try:
                 transactions.note_ended()
@@ -76,10 +76,11 @@ class Connection(Extensions):
     """
 
     like_sqlite3 = False
-    """Whether this is a connection of `dbaccessor.sqlite3`, or one with the option of this name."""
+    """Whether this is a `dbaccessor.sqlite3` connection, or was opened with the `like_sqlite3` option."""
 
     _pid = 0
-    _last_thread = 0  # The exit finalizes no user of this connection while that thread is within a transaction.
+    # At exit, objects that use this connection are not finalized while this thread has a transaction open on it.
+    _last_thread = 0
     _rules_class: ClassVar[type[Rules]] = OwnRules
     _runner_class: ClassVar[type[Runner]] = Runner
     _translate = staticmethod(exceptions.translate)
@@ -111,7 +112,7 @@ class Connection(Extensions):
 
     @property
     def autocommit(self) -> int:
-        """True commits each write, and False none. By default, `isolation_level` decides."""
+        """True commits each write, and False never commits implicitly. By default, `isolation_level` decides."""
         return self._rules.autocommit
 
     @autocommit.setter
@@ -123,7 +124,7 @@ class Connection(Extensions):
 
     @property
     def isolation_level(self) -> str | None:
-        """None commits each write. Once another level is set, only a change of rows begins a transaction."""
+        """None commits each write. With any other explicit level, only changing rows begins a transaction."""
         level = self._rules.level
         return "" if level is ... else level
 
@@ -152,13 +153,13 @@ class Connection(Extensions):
 
     @property
     def total_changes(self) -> int:
-        """The rows that this connection's statements have changed, without those of triggers and foreign keys."""
+        """The number of rows changed by this connection's statements, excluding triggers and foreign key actions."""
         self._check_open(any_thread=True)
         return self._transactions.counters.total_changes
 
     @property
     def is_inherited(self) -> bool:
-        """Whether another process has opened the connection, and has then forked this one."""
+        """Whether the connection was opened by a parent process and inherited through a fork."""
         return self._pid != os.getpid()
 
     def cursor(self, factory: Callable[[Connection], Cursor] = Cursor) -> Cursor:
@@ -181,10 +182,10 @@ class Connection(Extensions):
 
     @exclusive
     def commit(self) -> None:
-        """End the transaction. After any error except CommitInDoubt, it has been rolled back.
+        """Commit the transaction. After any error except CommitInDoubt, it has been rolled back.
 
-        After an error, each further `commit` raises it again, until `rollback`, a write or a new transaction.
-        With `like_sqlite3`, the transaction stays open if a deferred foreign key is violated.
+        After an error, each later `commit` raises it again, until `rollback`, a write or a new transaction. With
+        `like_sqlite3`, the transaction stays open if a deferred foreign key is violated.
         """
         self._rules.finish("COMMIT")
 
@@ -208,21 +209,21 @@ class Connection(Extensions):
             yield from steps(self)
 
     def _lock_at_next_statement(self) -> None:
-        """Let even a query take the write lock. This begins a transaction if none is open, and sends nothing."""
+        """Make even a query take the write lock next. Begins a transaction if needed, but sends nothing."""
         if not self.in_transaction:
             self._run("BEGIN", ())
         self._transactions.lock_at_next_statement()
 
     def _abandon(self) -> None:
-        """Roll back without a request, unless the caller has no right to use the connection now."""
+        """Roll back without sending a request, unless the caller may not use the connection right now."""
         if not self.is_inherited:
             with self._lock:
                 if not self._transactions.is_waiting:
                     self._rules.abandon()
 
     def close(self) -> None:
-        """Roll back what is not committed. A member in this process keeps running."""
-        if not self.is_inherited:  # A thread that the fork has left behind may hold the lock.
+        """Roll back any uncommitted work and close the connection. A member in this process keeps running."""
+        if not self.is_inherited:  # The lock may be held by a thread that did not survive the fork.
             self._check_thread()
             with self._lock:
                 was_closed = self._closed
@@ -252,7 +253,7 @@ class Connection(Extensions):
             self._rules.before_rollback()
             self._session.abandon()
 
-    # The methods for cursors and blocks.
+    # These methods are called by cursors and blocks.
 
     @exclusive
     def _run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
@@ -271,12 +272,15 @@ class Connection(Extensions):
 
     @exclusive
     def _query(self, sql: str, *values: str) -> Rows:
-        """Run a query of our own, which the program's trace and factories do not see."""
+        """Run an internal query, which bypasses the program's trace callback and factories."""
         return self._transactions.query_aside(sql, *values)
 
     @exclusive
     def _is_absent_from_schema(self, name: str) -> bool:
-        """Return False without a query if a transaction is open, because the query could take the write lock."""
+        """Return whether no schema object uses `name`.
+
+        Returns False without checking if a transaction is open, because the query could take the write lock.
+        """
         if self._transactions.is_open:
             return False
         with self._session.limit_wait(_OPTIONAL_QUERY_SECONDS):

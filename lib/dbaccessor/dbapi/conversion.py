@@ -24,8 +24,8 @@ _FIRST_WORD: Final = re.compile(r"[^ (]*")
 
 
 def bind(statement: Statement, given: Parameters) -> tuple[Value, ...]:
-    """Apply the adapters, and then do `Statement.bind`."""
-    if type(given) in (tuple, list):  # The usual case first.
+    """Apply the adapters, and then call `Statement.bind`."""
+    if type(given) in (tuple, list):  # Fast path for the common case.
         return statement.bind(tuple(map(_adapt, given)))
     if isinstance(given, Mapping):
         adapted = {}
@@ -70,33 +70,33 @@ def convert(
     converters: Sequence[Converter | None],
     text_factory: Callable[[bytes], object],
 ) -> tuple[Any, ...]:
-    """Raises OperationalError for a text that `str` cannot hold."""
-    converted = []
+    """Apply the converters and `text_factory` to a row. Raises OperationalError for text that is not valid UTF-8."""
+    values = []
     for value, column, converter in zip(row, columns, converters, strict=True):
         if converter is not None:
             data = b"" if value is None else bytes(value) if isinstance(value, bytes) else str(value).encode()
-            converted.append(converter(data) if data else None)
+            values.append(converter(data) if data else None)
         elif isinstance(value, str | InvalidText) and text_factory is not str:
-            converted.append(text_factory(value.encode() if isinstance(value, str) else bytes(value)))
+            values.append(text_factory(value.encode() if isinstance(value, str) else bytes(value)))
         elif isinstance(value, InvalidText):
             raise OperationalError(
                 f"Could not decode to UTF-8 column '{column}': set text_factory, or CAST the column AS BLOB"
             )
         else:
-            converted.append(value)
-    return tuple(converted)
+            values.append(value)
+    return tuple(values)
 
 
 @functools.lru_cache(maxsize=128)
 def native_cursor(columns: tuple[str, ...]) -> sqlite3.Cursor:
-    """Return a cursor with these column names. `sqlite3.Row` takes them only from a cursor of sqlite3."""
-    with contextlib.closing(sqlite3.connect(":memory:")) as local:
-        cursor = local.execute(f"SELECT {', '.join(f'0 AS {quoted(name)}' for name in columns)}")
+    """Return a cursor with these column names. `sqlite3.Row` only accepts names from a real sqlite3 cursor."""
+    with contextlib.closing(sqlite3.connect(":memory:")) as connection:
+        cursor = connection.execute(f"SELECT {', '.join(f'0 AS {quoted(name)}' for name in columns)}")
         cursor.close()
         return cursor
 
 
 def disable_c_part(connection: sqlite3.Connection) -> None:
-    """Leave the C type below a subclass closed. Without its __init__, `sqlite3.Cursor(connection)` would crash."""
+    """Initialize and close a subclass's C base. If it were uninitialized, `sqlite3.Cursor(connection)` would crash."""
     sqlite3.Connection.__init__(connection, ":memory:", check_same_thread=False)
     sqlite3.Connection.close(connection)

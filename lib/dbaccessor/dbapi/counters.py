@@ -1,4 +1,4 @@
-"""The counters that SQLite keeps for a connection. We keep them here, because the leader's connections are pooled."""
+"""Emulates SQLite's per-connection counters in the client, because the leader's connections are pooled."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ class LastRowid(NamedTuple):
     """
 
     nonzero: Result
-    """The last insert for which the node has not reported 0."""
+    """The last insert for which the node reported a nonzero rowid."""
     tables_with_zero: frozenset[str] = frozenset()
-    """The targets of the later inserts."""
+    """The tables targeted by later inserts."""
 
     def read(self, query: Query) -> int | None:
-        """Return the rowid, or None if the node has not told it. A replay must find the same one from now on."""
+        """Return the rowid, or None if the node has not reported it. Any later replay must produce the same rowid."""
         rowid = self.nonzero.last_insert_id
         return 0 if rowid == 0 or any(query(_HAS_ROWID, table) for table in self.tables_with_zero) else rowid
 
@@ -46,7 +46,7 @@ class Counters:
         self.changes = 0
         self.total_changes = 0
         self.inserted = Result(0, 0)
-        """The result of the last statement that has inserted a row. After an upsert that has not, it has no rowid."""
+        """The result of the last statement that inserted a row. After an upsert that did not, it has no rowid."""
         self.last_rowid = LastRowid(self.inserted)
         self._is_after_upsert = False
 
@@ -56,7 +56,7 @@ class Counters:
         return {"LAST_INSERT_ROWID": rowid, "CHANGES": self.changes, "TOTAL_CHANGES": self.total_changes}
 
     def note(self, statement: Statement, result: Result) -> bool:
-        """Note a statement that `counts_rows`, and has succeeded. Return whether the node has reported a new rowid."""
+        """Record a successful statement that `counts_rows`. Return whether the node reported a new rowid."""
         self.total_changes += result.rows_affected
         self.changes = result.rows_affected
         if statement.verb not in ("INSERT", "REPLACE"):
@@ -84,9 +84,10 @@ class Counters:
 
 
 class CounterCalls(rewriting.Rewrite):
-    """Replaces the calls of the three functions by their values.
+    """Replaces calls to the three counter functions with their values.
 
-    `read` gives None for a value that only the leader knows, and it does so only while `is_known_to_leader`.
+    `read` returns None for a value that only the leader can know. The leader knows it only while `is_known_to_leader`
+    returns True.
     """
 
     triggers = ("last_insert_rowid", "changes")

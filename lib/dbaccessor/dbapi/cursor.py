@@ -1,4 +1,4 @@
-"""The cursor of PEP 249. It holds the result of its last statement, and reads a large one in parts."""
+"""The PEP 249 cursor. It holds the result of its last statement, and fetches large results in parts."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ from dbaccessor.sql.values import InvalidText
 Description = tuple[tuple[str, None, None, None, None, None, None], ...]
 
 _NO_INSERT = Result(None, 0)
-# An iteration gets a shortcut after this many rows. For fewer, building one would take longer than it saves.
+# An iteration switches to a fast path, the shortcut, after this many rows. For fewer, the setup costs more than it
+# saves.
 _ROWS_BEFORE_SHORTCUT: Final = 8
 # A shortcut is valid while these attributes of its cursor keep their values.
 _SHORTCUT_DEPENDS_ON: Final = (
@@ -35,7 +36,7 @@ _SHORTCUT_DEPENDS_ON: Final = (
 
 
 class _Connection(Protocol):
-    """What a cursor uses of `dbaccessor.dbapi.Connection`."""
+    """The subset of `dbaccessor.dbapi.Connection` that a cursor uses."""
 
     named_rows: bool
     text_factory: Callable[[bytes], object]
@@ -58,7 +59,7 @@ class Cursor:
     """
 
     _streams = True
-    _rows_iterated = 0  # `_next_row` has returned so many since the last statement or shortcut.
+    _rows_iterated = 0  # The number of rows that `_next_row` has returned since the last statement or shortcut.
 
     def __init__(self, connection: _Connection) -> None:
         if not hasattr(connection, "_run"):
@@ -81,12 +82,12 @@ class Cursor:
 
     @property
     def lastrowid(self) -> int | None:
-        return self._inserted.last_insert_id  # Not read earlier, because a replay must then find the same one.
+        return self._inserted.last_insert_id  # Read lazily, because a replay must reproduce a rowid once it is read.
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
         self._clear()
         result, counts_rows = self._connection._run(sql, parameters)
-        self._show(result)
+        self._set_result(result)
         self.rowcount = result.rows_affected if counts_rows else -1
         # Another thread may have inserted on this connection by now.
         if result._rowid.is_absent:
@@ -154,7 +155,7 @@ class Cursor:
         self._connection._check_open()
 
     def _next_row(self) -> Any:
-        """Return the next row, or raise StopIteration. In a long result, an attribute with a shortcut hides this."""
+        """Return the next row, or raise StopIteration. For long results, an instance attribute shadows this method."""
         self._check_open()
         self._rows_iterated += 1
         if self._rows_iterated == _ROWS_BEFORE_SHORTCUT:
@@ -182,23 +183,23 @@ class Cursor:
     def _clear(self) -> None:
         self._check_open()
         self._drop_shortcut()
-        # One line, so that an exception cannot leave a part of the last result.
+        # One line, so that an exception cannot leave part of the last result behind.
         self.description, self.rowcount, self._rows = None, -1, iter(())
 
-    def _show(self, result: Result) -> None:
+    def _set_result(self, result: Result) -> None:
         rows = result.returned
-        detect = self._connection._detect_types
+        detect_types = self._connection._detect_types
         count = len(rows.columns)
         self._columns = rows.columns
         self._converters = [None] * count
-        if detect and count:
-            declared = result.declared_types if isinstance(result, TypedResult) else ()
-            names = rows.columns if detect & sqlite3.PARSE_COLNAMES else [""] * count
-            self._converters = list(map(conversion.find_converter, names, [*declared, *[""] * count]))
-            if detect & sqlite3.PARSE_COLNAMES:
+        if detect_types and count:
+            declared_types = result.declared_types if isinstance(result, TypedResult) else ()
+            names = rows.columns if detect_types & sqlite3.PARSE_COLNAMES else [""] * count
+            self._converters = list(map(conversion.find_converter, names, [*declared_types, *[""] * count]))
+            if detect_types & sqlite3.PARSE_COLNAMES:
                 self._columns = tuple(map(conversion.plain_name, rows.columns))
         self.description = _describe(self._columns)
-        if isinstance(rows, Streamed | LargeRows) and self._streams and not detect:
+        if isinstance(rows, Streamed | LargeRows) and self._streams and not detect_types:
             self._must_convert = False
             self._rows = _stream(rows, self._connection)
             return
@@ -217,7 +218,7 @@ class Cursor:
         return list(itertools.islice(self._apply_factory(self._values()), size))
 
     def _values(self) -> Iterator[tuple[Any, ...]]:
-        """Return the remaining rows as tuples, with the values that the converters and `text_factory` give."""
+        """Return the remaining rows as tuples, after applying the converters and `text_factory`."""
         if self._must_convert or self._connection.text_factory is not str:
             return map(self._convert, self._rows)
         return self._rows
@@ -244,7 +245,7 @@ def _has_invalid_text(rows: Iterable[tuple[Any, ...]]) -> bool:
 
 
 def _stream(rows: Streamed | LargeRows, connection: _Connection) -> Iterator[tuple[Any, ...]]:
-    """This must not refer to its cursor: a cursor that is dropped ends its query at once."""
+    """Iterate over a streamed result without referencing the cursor, so that dropping the cursor ends the query."""
     no_converters = [None] * len(rows.columns)
     is_complete = False
 
@@ -263,7 +264,7 @@ def _stream(rows: Streamed | LargeRows, connection: _Connection) -> Iterator[tup
         is_complete = True
 
     def end() -> Any:
-        if not is_complete:  # Any exception ends a generator, also Ctrl-C. The result must not look complete then.
+        if not is_complete:  # Any exception ends a generator, even Ctrl-C, and the result must not look complete.
             raise OperationalError(
                 "an earlier fetch was interrupted and the remaining rows were lost: run the query again"
             )

@@ -1,7 +1,7 @@
-"""Lets the leader tell the declared types of a query that calls a function in Python, for PARSE_DECLTYPES.
+"""Lets the leader report the declared types of a query that calls a Python function, for PARSE_DECLTYPES.
 
-A program without the engine needs this. The leader cannot compile such a query. But the result of a call has no
-declared type, and neither has NULL. So the leader gets the query with NULL in place of each call.
+This is needed by programs that do not have the engine. The leader cannot compile such a query, but neither a function
+result nor NULL has a declared type, so the leader gets the query with NULL in place of each call.
 """
 
 from __future__ import annotations
@@ -16,34 +16,37 @@ from dbaccessor.sql.tokens import Token
 
 def without_python(sql: str, names: Collection[str]) -> str:
     """Return the query without the functions and collations that have these names."""
-    found = tokens.split(sql)
+    sql_tokens = tokens.split(sql)
     edits = []
-    at = 1
-    while at < len(found):
-        token = found[at]
+    index = 1
+    while index < len(sql_tokens):
+        token = sql_tokens[index]
         if token.kind in ("word", "quoted") and token.text.upper() in names:
-            if found[at - 1].is_word("COLLATE"):
+            if sql_tokens[index - 1].is_word("COLLATE"):
                 edits.append(Edit(token.start, token.end, " BINARY "))
-            elif _opens(found, at + 1) and not token.is_word("LIKE", "GLOB", "REGEXP", "MATCH"):
-                at = _end_of_call(found, at)
-                edits.append(Edit(token.start, found[at].end, " NULL "))
-        at += 1
+            elif _is_opening(sql_tokens, index + 1) and not token.is_word("LIKE", "GLOB", "REGEXP", "MATCH"):
+                index = _end_of_call(sql_tokens, index)
+                edits.append(Edit(token.start, sql_tokens[index].end, " NULL "))
+        index += 1
     return rewriting.apply(sql, edits)
 
 
-def _end_of_call(found: Sequence[Token], name: int) -> int:
-    """Return the position of a call's last token, which may belong to its FILTER or its OVER."""
-    at = _closing(found, name + 1)
-    if _opens(found, at + 2) and found[at + 1].is_word("FILTER"):
-        at = _closing(found, at + 2)
-    if at + 2 < len(found) and found[at + 1].is_word("OVER"):
-        at = _closing(found, at + 2) if _opens(found, at + 2) else at + 2
-    return at
+def _end_of_call(sql_tokens: Sequence[Token], name_index: int) -> int:
+    """Return the index of a call's last token, which may belong to its FILTER or OVER clause."""
+    index = _find_closing(sql_tokens, name_index + 1)
+    if _is_opening(sql_tokens, index + 2) and sql_tokens[index + 1].is_word("FILTER"):
+        index = _find_closing(sql_tokens, index + 2)
+    if index + 2 < len(sql_tokens) and sql_tokens[index + 1].is_word("OVER"):
+        index = _find_closing(sql_tokens, index + 2) if _is_opening(sql_tokens, index + 2) else index + 2
+    return index
 
 
-def _opens(found: Sequence[Token], at: int) -> bool:
-    return at < len(found) and found[at].depth > found[at - 1].depth
+def _is_opening(sql_tokens: Sequence[Token], index: int) -> bool:
+    return index < len(sql_tokens) and sql_tokens[index].depth > sql_tokens[index - 1].depth
 
 
-def _closing(found: Sequence[Token], opening: int) -> int:
-    return next((at for at in range(opening, len(found)) if found[at].depth < found[opening].depth), len(found) - 1)
+def _find_closing(sql_tokens: Sequence[Token], opening: int) -> int:
+    return next(
+        (index for index in range(opening, len(sql_tokens)) if sql_tokens[index].depth < sql_tokens[opening].depth),
+        len(sql_tokens) - 1,
+    )

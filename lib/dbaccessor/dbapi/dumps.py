@@ -1,7 +1,7 @@
-"""Loads the statements of sqlite3's `.dump` that a node cannot run as they are.
+"""Translates the statements in sqlite3's `.dump` output that a node cannot run unchanged.
 
-A dump switches `writable_schema` on, and then writes into `sqlite_schema`. On a node, one mistake in that could make
-the database unreadable for all members. So the pragma is never sent, and these writes become ordinary statements.
+A dump enables `writable_schema` and then writes to `sqlite_schema`. On a node, a single mistake there could make the
+database unreadable for all members, so the pragma is never sent, and these writes become ordinary statements.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ _VIRTUAL_TABLE: Final = re.compile(
     rf" VALUES \( 'table' , {_TEXT} , {_TEXT} , 0 , (?='CREATE VIRTUAL TABLE ){_TEXT} \)(?: ;)?"
 )
 _SEQUENCE: Final = "CREATE TABLE IF NOT EXISTS sqlite_sequence ( name , seq )"
-# FTS3, FTS4, FTS5 and R*Tree store their rows in tables with these endings.
+# FTS3, FTS4, FTS5 and R*Tree store their rows in tables with these suffixes.
 _SHADOWS: Final = (
     *("config", "content", "data", "docsize", "idx", "node", "parent", "rowid", "segdir", "segments", "stat"),
 )
 _TABLES: Final = "SELECT name FROM sqlite_schema WHERE type = 'table'"
-# The samples of ANALYZE. Few builds of SQLite have them, and they only tune.
+# Matches ANALYZE samples. Few SQLite builds support them, and they only affect query planning.
 _SAMPLES: Final = re.compile(r'\s*INSERT INTO "?sqlite_stat[34]"? VALUES')
 # Shorter literals stay in the statement: 2,000 columns of them fit, even with four bytes for each character.
 _MIN_BOUND_CHARACTERS: Final = 100
@@ -54,7 +54,7 @@ class DumpLines(rewriting.Answer):
 
 
 class Unistr(rewriting.Rewrite):
-    """Spells out the texts with control characters. SQLite 3.50 dumps them with a function that older ones lack."""
+    """Replaces `unistr` calls with literals. SQLite 3.50 dumps control characters that way, but older ones lack it."""
 
     triggers = ("unistr('",)
 
@@ -65,26 +65,34 @@ class Unistr(rewriting.Rewrite):
         for name, opening, text, closing in zip(found, found[1:], found[2:], found[3:], strict=False):
             is_call = name.is_word("UNISTR") and (opening.text, sql[text.start], closing.text) == ("(", "'", ")")
             if is_call and "\\" not in _ESCAPE.sub("", text.text):
-                plain = _ESCAPE.sub(lambda it: chr(int(it[1], 16)) if it[1] else "\\", text.text.replace("''", "'"))
-                yield Edit(name.start, closing.end, rewriting.literal(plain))
+                decoded = _ESCAPE.sub(
+                    lambda match: chr(int(match[1], 16)) if match[1] else "\\", text.text.replace("''", "'")
+                )
+                yield Edit(name.start, closing.end, rewriting.literal(decoded))
 
 
 def bind_long_literals(sql: str) -> tuple[str, list[Value]]:
-    """Return an INSERT that exceeds the length limit with its long literals as parameters, and their values.
+    """If an INSERT exceeds the length limit, replace its long literals with parameters. Return the SQL and values.
 
     Any other statement is returned unchanged. Raises Refused if `sql` is not a single statement.
     """
     if len(sql.encode(errors="replace")) <= statements.MAX_SQL_BYTES:
         return sql, []
-    found = tokens.split(sql)
-    if not found or not found[0].is_word("INSERT", "REPLACE") or any(t.kind in ("mark", "named") for t in found):
+    sql_tokens = tokens.split(sql)
+    if (
+        not sql_tokens
+        or not sql_tokens[0].is_word("INSERT", "REPLACE")
+        or any(t.kind in ("mark", "named") for t in sql_tokens)
+    ):
         return sql, []
-    if edits := list(Unistr().edits(sql, found)):
+    if edits := list(Unistr().edits(sql, sql_tokens)):
         sql = rewriting.apply(sql, edits)
-        found = tokens.split(sql)
+        sql_tokens = tokens.split(sql)
     edits = []
     values: list[Value] = []
-    for previous, token in itertools.pairwise(itertools.dropwhile(lambda it: not it.is_word("VALUES"), found)):
+    for previous, token in itertools.pairwise(
+        itertools.dropwhile(lambda candidate: not candidate.is_word("VALUES"), sql_tokens)
+    ):
         if sql[token.start] != "'" or len(token.text) < _MIN_BOUND_CHARACTERS:
             continue
         if not (previous.is_word("X") and previous.end == token.start):
@@ -97,30 +105,30 @@ def bind_long_literals(sql: str) -> tuple[str, list[Value]]:
 
 
 def _load(sql: str, run: Callable[[str], Rows]) -> bool:
-    """If this statement needs `writable_schema`, run its equivalent, and return True. `run` is in a transaction."""
+    """If the statement needs `writable_schema`, run an equivalent and return True. `run` must be in a transaction."""
     if "sqlite_" not in sql[:100]:
         return False
     text = tokens.without_comments(sql)
     if text.removesuffix(" ;") == _SEQUENCE:
         run("CREATE TABLE schema_loading (id INTEGER PRIMARY KEY AUTOINCREMENT)")
         run("DROP TABLE schema_loading")
-    elif found := _VIRTUAL_TABLE.fullmatch(text):
-        _create_virtual_table(found[1].replace("''", "'"), found[3].replace("''", "'"), run)
+    elif match := _VIRTUAL_TABLE.fullmatch(text):
+        _create_virtual_table(match[1].replace("''", "'"), match[3].replace("''", "'"), run)
     else:
         return False
     return True
 
 
-def _create_virtual_table(name: str, create: str, run: Callable[[str], Rows]) -> None:
-    """Create the table, but leave its storage to the dump, which has it before or after this statement."""
-    shadows = {f"{name}_{ending}" for ending in _SHADOWS}
-    loaded = shadows & {table for (table,) in run(_TABLES)}
-    for table in loaded:
+def _create_virtual_table(name: str, create_sql: str, run: Callable[[str], Rows]) -> None:
+    """Create the table, but leave its shadow tables to the dump, which fills them before or after this statement."""
+    shadow_tables = {f"{name}_{suffix}" for suffix in _SHADOWS}
+    loaded_tables = shadow_tables & {table for (table,) in run(_TABLES)}
+    for table in loaded_tables:
         run(f"ALTER TABLE {quoted(table)} RENAME TO {quoted(f'{table} loading')}")
-    run(create)
-    for table in shadows & {table for (table,) in run(_TABLES)}:
-        run(f"{'DROP TABLE' if table in loaded else 'DELETE FROM'} {quoted(table)}")
-    for table in loaded:
+    run(create_sql)
+    for table in shadow_tables & {table for (table,) in run(_TABLES)}:
+        run(f"{'DROP TABLE' if table in loaded_tables else 'DELETE FROM'} {quoted(table)}")
+    for table in loaded_tables:
         run(f"ALTER TABLE {quoted(f'{table} loading')} RENAME TO {quoted(table)}")
-    # The leader's connection remembers the empty table. With a temporary table, it is closed when the transaction ends.
+    # The leader's connection has cached the empty table. A temporary table makes it close when the transaction ends.
     run("CREATE TEMP TABLE IF NOT EXISTS schema_loaded (unused)")

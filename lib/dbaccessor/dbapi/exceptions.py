@@ -1,4 +1,4 @@
-"""The exceptions of PEP 249, and their translation from `dbaccessor.errors`. Each is also the one of sqlite3."""
+"""The PEP 249 exceptions and their translation from `dbaccessor.errors`. Each subclasses its sqlite3 counterpart."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import sqlite3
 from dbaccessor import errors
 from dbaccessor.support.node_names import without_node_ids
 
-# The reason of most NotSupportedErrors.
+# The reason given in most NotSupportedErrors.
 REMOTE = "every statement must be able to run on the leader, in another process"
 
 _TOO_BIG = 18
 _MISMATCH = 20
-# sqlite3 lists SQLite's result codes first, and its extended ones behind other constants with small numbers.
+# sqlite3 lists SQLite's primary result codes first, and the extended codes after other constants with small values.
 _NAMES = {code: name for name, code in reversed(vars(sqlite3).items()) if name.startswith("SQLITE_")}
 
 
@@ -21,9 +21,9 @@ class Warning(sqlite3.Warning):  # noqa: A001
 
 
 class Error(sqlite3.Error):
-    """The base class of the errors of PEP 249.
+    """The base class for PEP 249 errors.
 
-    `sqlite_errorcode` is the extended code of SQLite or Dqlite, 0 for none.
+    `sqlite_errorcode` is the extended SQLite or Dqlite result code, or 0 if there is none.
     """
 
     sqlite_errorcode = 0
@@ -35,7 +35,7 @@ class InterfaceError(Error, sqlite3.InterfaceError):
 
 
 class DatabaseError(Error, sqlite3.DatabaseError):
-    """The base class of the errors that concern the database."""
+    """The base class for errors related to the database."""
 
 
 class DataError(DatabaseError, sqlite3.DataError):
@@ -43,22 +43,22 @@ class DataError(DatabaseError, sqlite3.DataError):
 
 
 class OperationalError(DatabaseError, sqlite3.OperationalError):
-    """Nothing was done. As in sqlite3, this includes wrong SQL and missing tables."""
+    """The operation had no effect. As in sqlite3, this includes invalid SQL and missing tables."""
 
 
 class Unavailable(OperationalError):
-    """Nothing was committed, and repeating the whole transaction may succeed: no leader, or no write lock in time."""
+    """No leader or write lock was available in time. Nothing was committed, and retrying the transaction may work."""
 
 
 class CommitInDoubt(DatabaseError):
-    """No leader has told in time whether the transaction was committed. Look at the data before you repeat it.
+    """No leader reported in time whether the transaction was committed. Check the data before you retry it.
 
     This is not an OperationalError, because programs commonly retry after those.
     """
 
 
 class IntegrityError(DatabaseError, sqlite3.IntegrityError):
-    """A row would break a constraint."""
+    """A row would violate a constraint."""
 
 
 class InternalError(DatabaseError, sqlite3.InternalError):
@@ -66,17 +66,17 @@ class InternalError(DatabaseError, sqlite3.InternalError):
 
 
 class ProgrammingError(DatabaseError, sqlite3.ProgrammingError):
-    """The call is wrong, or the statement is not possible here. It was not sent."""
+    """The call is invalid, or the statement is not allowed here. It was not sent."""
 
 
 class NotSupportedError(DatabaseError, sqlite3.NotSupportedError):
-    """A feature of sqlite3 that needs the database in the caller's own process."""
+    """A sqlite3 feature that requires the database to be in the caller's own process."""
 
 
 def translate(error: errors.DbAccessorError) -> DatabaseError:
     # Any other error may quote the program's SQL, which must stay as it is.
-    is_of_cluster = isinstance(error, errors.NotReady | errors.NotLeader | errors.Indefinite)
-    translated = _class_of(error)(without_node_ids(str(error), "member") if is_of_cluster else str(error))
+    is_cluster_error = isinstance(error, errors.NotReady | errors.NotLeader | errors.Indefinite)
+    translated = _class_of(error)(without_node_ids(str(error), "member") if is_cluster_error else str(error))
     translated.sqlite_errorcode = error.code
     if error.code in _NAMES and error.code:
         translated.sqlite_errorname = _NAMES[error.code]

@@ -1,4 +1,4 @@
-"""The methods of sqlite3's connection beyond statements and transactions. Most need SQLite in the caller's process."""
+"""The sqlite3 connection methods other than statements and transactions. Most need an in-process SQLite."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _unsupported(name: str, reason: str) -> Callable[..., NoReturn]:
 
 
 class Extensions:
-    """The part of `Connection` with its limits, its trace, and its functions in Python."""
+    """The part of `Connection` that handles limits, tracing and Python functions."""
 
     Warning = exceptions.Warning
     Error = exceptions.Error
@@ -60,7 +60,7 @@ class Extensions:
         return self._runner.preparer.limits.get(category)
 
     def setlimit(self, category: int, limit: int, /) -> int:
-        """Only the length of a statement and the number of its parameters can be lowered."""
+        """Set a limit and return its old value. Only the statement length and the parameter count can be lowered."""
         self._check_open()
         return self._runner.preparer.limits.set(category, limit)
 
@@ -69,9 +69,11 @@ class Extensions:
         self._rules.trace.callback = trace_callback
 
     def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
-        """Only a local read can call the function. Programs define functions by habit, so only a call raises.
+        """Define a SQL function, which only local reads can call.
 
-        Elsewhere, the member's `regexp` stands in for one that behaves like it, and SQL for some of a framework's.
+        Programs often define functions that they never use, so only a call that cannot run locally raises an error.
+        Outside local reads, the member's `regexp` replaces one that behaves like it, and some framework functions are
+        rewritten as SQL.
         """
         self._check_open()
         if (name.upper(), narg) == (regexp.REGEXP, 2):
@@ -86,7 +88,7 @@ class Extensions:
         self._define("create_window_function", name, aggregate_class, num_params)
 
     def create_collation(self, name: str, callback: object, /) -> None:
-        """Only a local read can use the collation. So it cannot replace a built-in one that a column has."""
+        """Define a collation, which only local reads can use. It cannot replace a built-in one that a column uses."""
         if callback is not None and str.upper(name) in ("BINARY", "NOCASE", "RTRIM"):
             self._refuse_if(name.upper() == "BINARY", "replacing the collation BINARY")
             self._refuse_if_in_schema(name)
@@ -96,13 +98,13 @@ class Extensions:
         self._refuse_if(authorizer_callback is not None, "an authorizer")
 
     def set_progress_handler(self, progress_handler: object, n: int) -> None:
-        """Never call the handler. Programs set one to bound a query, which `statement_seconds` does too."""
+        """Accept the handler but never call it. Use `statement_seconds` to limit a query's running time."""
         self._check_open()
         if progress_handler is not None:
             _warn_of_progress_handler()
 
     def enable_load_extension(self, enable: bool, /) -> None:
-        """Do nothing. `load_extension` itself is refused."""
+        """Do nothing. `load_extension` itself raises NotSupportedError."""
         self._check_open()
 
     def _check_open(self, *, any_thread: bool = False) -> None:
@@ -116,28 +118,28 @@ class Extensions:
 
     def _refuse_if_in_schema(self, name: str) -> None:
         """Refuse to replace a built-in that a statement may use without naming it, as through a column or a trigger."""
-        if user := self._user_in_schema(name):
+        if dependent := self._user_in_schema(name):
             raise exceptions.NotSupportedError(
-                f"{user} would keep using SQLite's built-in {name}, because {REMOTE}: give yours a different name"
+                f"{dependent} would keep using SQLite's built-in {name}, because {REMOTE}: give yours a different name"
             )
 
     def _user_in_schema(self, name: str) -> str | None:
         """Return the name of a table, index, view or trigger that uses this function or collation."""
-        found = self._query("SELECT name, sql FROM sqlite_schema WHERE instr(upper(sql), ?)", name.upper())
-        return next((user for user, sql in found if rewriting.called(sql, {name.upper()})), None)
+        rows = self._query("SELECT name, sql FROM sqlite_schema WHERE instr(upper(sql), ?)", name.upper())
+        return next((dependent for dependent, sql in rows if rewriting.called(sql, {name.upper()})), None)
 
     def _define_regexp(self, function: regexp_samples.Function | None, *, deterministic: bool) -> None:
         definition = None if function is None else regexp_samples.Definition(function, deterministic=deterministic)
-        if definition is not None and (user := self._find_regexp_conflict(definition)):
+        if definition is not None and (dependent := self._find_regexp_conflict(definition)):
             if definition.sample() is None:
                 raise exceptions.NotSupportedError(
-                    f"{regexp.DIFFERS}; {user} would keep using the member's: give yours a different name"
+                    f"{regexp.DIFFERS}; {dependent} would keep using the member's: give yours a different name"
                 )
             regexp.warn_of_stand_in()
         self._runner.functions.define_regexp(definition)
 
     def _find_regexp_conflict(self, definition: regexp_samples.Definition) -> str | None:
-        """Return the name of a schema object that uses the member's `regexp`, if this one gives other answers."""
+        """Return the name of a schema object that uses the member's `regexp`, if `definition` differs from it."""
         # Checking the schema first avoids sampling. A framework's function has no side effects, so skip that query.
         with contextlib.suppress(exceptions.Error):
             if not regexp.is_of_framework(definition.function) and self._is_absent_from_schema(regexp.REGEXP):
@@ -148,10 +150,10 @@ class Extensions:
         self._check_open()
         self._runner.functions.define(method, name, implementation, *count, **options)
 
-    def _refuse_if(self, is_wanted: bool, what: str) -> None:
+    def _refuse_if(self, condition: bool, feature: str) -> None:
         self._check_open()
-        if is_wanted:
-            raise exceptions.NotSupportedError(f"{what} is not supported: {REMOTE}")
+        if condition:
+            raise exceptions.NotSupportedError(f"{feature} is not supported: {REMOTE}")
 
 
 @functools.cache

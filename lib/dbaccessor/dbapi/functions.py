@@ -1,4 +1,4 @@
-"""The functions, aggregates and collations that a program has defined in Python. Only a local read can call them."""
+"""Tracks the functions, aggregates and collations that a program defines in Python. Only local reads can use them."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Functions:
 
     def __init__(self, transactions: Transactions, local: LocalQueries | None) -> None:
         self.names: set[str] = set()
-        """The names that the leader lacks, in capitals."""
+        """The upper-case names of the definitions that the leader lacks."""
         self.regexp = regexp.Regexp()
         self.unsampled_regexp: Definition | None = None
         self.substitutes: tuple[rewriting.Substitute, ...] = (peewee_dates.PeeweeDates(),)
@@ -34,7 +34,7 @@ class Functions:
         self._definitions: dict[tuple[str, str, tuple[int, ...]], Callable[[sqlite3.Connection], object]] = {}
 
     def define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
-        """Note a call of this method of sqlite3's connection. An `implementation` of None removes the definition."""
+        """Record a call to this sqlite3 connection method. An `implementation` of None removes the definition."""
         name = str.__str__(name)  # A subclass may have its own `upper`.
         key = (method, name.upper(), count)
         self._definitions.pop(key, None)
@@ -52,7 +52,7 @@ class Functions:
             self._local.has_definitions = True
 
     def define_regexp(self, definition: Definition | None) -> None:
-        """Note a definition of `regexp`. Until `sample_regexp`, the member's is assumed to be able to stand in."""
+        """Record a `regexp` definition. Until `sample_regexp` runs, the member's is assumed to be equivalent."""
         self.unsampled_regexp = definition
         self.regexp.search = None
         self.regexp.prefers_own = definition is not None and not regexp.is_of_framework(definition.function)
@@ -63,7 +63,7 @@ class Functions:
             self.names.discard(regexp.REGEXP)
 
     def sample_regexp(self, sql: str) -> None:
-        """Call this before the member's `regexp` could run for `sql`. A function that differs then joins `names`."""
+        """Sample the program's `regexp` before the member's could run for `sql`. If it differs, add it to `names`."""
         if (definition := self.unsampled_regexp) is None or not rewriting.called(sql, {regexp.REGEXP}):
             return
         self.regexp.search = definition.sample()
@@ -79,17 +79,17 @@ class Functions:
     def run_with_own_regexp(
         self, statement: Statement, values: tuple[Value, ...], substitute: Statement
     ) -> Result | None:
-        """Return None if the query cannot run in this process. `substitute` is its form for the member's `regexp`."""
+        """Run the query in this process, or return None if impossible. `substitute` uses the member's `regexp`."""
         try:
             outcome = self._run_here(statement, values, substitute)
         except errors.Refused as error:
             if "user-defined function" in str(error):
                 raise
-            return None  # The leader either answers, or reports the same error.
+            return None  # The leader will either run the query or report the same error.
         return None if isinstance(outcome, str) else outcome
 
     def callee(self, statement: Statement) -> str | None:
-        """Return the name of a definition that the statement uses. Refuses one that no local read could run."""
+        """Return the name of a definition that the statement uses. Rejects one that no local read could run."""
         name = rewriting.called(statement.sql, self.names)
         if name == "regexp" and (statement.kind is not Kind.READ or self._local is None):
             raise NotSupportedError(

@@ -1,7 +1,8 @@
-"""Lets `for row in cursor` run without a call of Python for each row.
+"""Lets `for row in cursor` run without a Python-level call for each row.
 
-A cursor is its own iterator, and must notice before each row that it was closed, for example. So these parts make that
-check and take the row with built-in iterators alone. If anything has changed, the cursor's own method takes over.
+A cursor is its own iterator, and must check its state before each row, for example in case it was closed. These
+functions do that check and fetch the row using only built-in iterators. If anything has changed, the cursor's own
+method takes over.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import weakref
 from collections.abc import Callable, Iterator
 from typing import Any
 
-# A system call for each row would take longer than all the rest.
+# Cached, because a system call per row would take longer than everything else combined.
 _process_id = functools.cache(os.getpid)
 os.register_at_fork(after_in_child=_process_id.cache_clear)
 
@@ -30,7 +31,7 @@ def method_calling(name: str) -> Callable[[Any], Any]:
 
 
 def while_unchanged(owner: object, *attributes: str) -> Iterator[object]:
-    """Return an iterator that ends once the process, the thread, or one of these attributes of `owner` is another."""
+    """Return an iterator that stops once the process, the thread, or one of these attributes of `owner` changes."""
     values = map(operator.attrgetter(*attributes), itertools.repeat(weakref.proxy(owner)))
     states = zip(values, iter(_process_id, None), iter(threading.get_ident, None), strict=False)
     return itertools.takewhile(next(states).__eq__, states)
@@ -41,6 +42,6 @@ def guarded(rows: Iterator[Any], *, guard: Iterator[object], owner: object, fall
 
     No row is taken after `guard` has ended. The function does not keep `owner` alive, so `owner` may keep it.
     """
-    permitted = map(operator.itemgetter(1), zip(guard, rows, strict=False))
-    others = map(operator.methodcaller(fallback), itertools.repeat(weakref.proxy(owner)))
-    return itertools.chain(permitted, others).__next__
+    guarded_rows = map(operator.itemgetter(1), zip(guard, rows, strict=False))
+    fallback_rows = map(operator.methodcaller(fallback), itertools.repeat(weakref.proxy(owner)))
+    return itertools.chain(guarded_rows, fallback_rows).__next__

@@ -25,7 +25,7 @@ _HIGHEST: Final = {
 
 
 class Limits:
-    """A program can lower only the length of a statement and the number of its parameters."""
+    """A connection's limits. A program can lower only the statement length and the parameter count."""
 
     def __init__(self) -> None:
         self.values = dict(_HIGHEST)
@@ -36,14 +36,14 @@ class Limits:
         return self.values[category]
 
     def set(self, category: int, limit: int) -> int:
-        """Return the earlier limit."""
-        before = self.get(category)
-        wanted = min(limit, _HIGHEST[category])
-        if limit >= 0 and wanted != before:
+        """Set a limit, and return its previous value."""
+        old_limit = self.get(category)
+        new_limit = min(limit, _HIGHEST[category])
+        if limit >= 0 and new_limit != old_limit:
             if category not in (sqlite3.SQLITE_LIMIT_SQL_LENGTH, sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER):
                 raise exceptions.NotSupportedError(f"this limit cannot be changed: {exceptions.REMOTE}")
-            self.values[category] = wanted
-        return before
+            self.values[category] = new_limit
+        return old_limit
 
     def check_length(self, sql: str) -> None:
         if not isinstance(sql, str):

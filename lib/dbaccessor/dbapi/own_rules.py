@@ -19,26 +19,26 @@ _LOST_WORK: Final = (
 
 
 @dataclass
-class _Surprise:
-    """A transaction that a program for sqlite3 does not expect, because its first statement begins none there."""
+class _UnexpectedTransaction:
+    """A transaction that a program written for sqlite3 does not expect, because sqlite3 would not have begun it."""
 
     transaction: TransactionState
     stored_by_sqlite3: str | None = None
-    """Names the work that sqlite3 would have stored without a commit, for the warning at a rollback."""
+    """Describes the work that sqlite3 would have stored without a commit, for the warning on rollback."""
     has_only_ddl: bool = False
     """Whether it has only DDL and queries, so that sqlite3 would still have no transaction."""
     began_with_savepoint: bool = False
 
 
 class OwnRules(Rules):
-    """Where a program for sqlite3 would lose work under these rules, they commit that work, or warn."""
+    """The default rules. Where a program written for sqlite3 would lose work, they commit it or log a warning."""
 
     policy = Policy()
-    _surprise: _Surprise | None = None
+    _unexpected: _UnexpectedTransaction | None = None
 
     def begin_for(self, statement: Statement, *, in_script: bool = False) -> None:
-        if self._surprise is not None:
-            self._follow_surprise(statement)
+        if self._unexpected is not None:
+            self._track_unexpected(statement)
         if statement.kind is Kind.READ and not self.serializable:
             return
         if self.session.transaction.is_open or in_script or self.commits_each_write or statement.kind is Kind.CONTROL:
@@ -49,7 +49,7 @@ class OwnRules(Rules):
             self.trace.show(f"BEGIN {self.level if isinstance(self.level, str) else ''}")
             self.transactions.begin()
             if is_legacy and not self.serializable and not CHANGES_ROWS.match(statement.sql):
-                self._surprise = _surprise_of(statement, self.session.transaction)
+                self._unexpected = _describe_unexpected(statement, self.session.transaction)
 
     def finish(self, verb: str) -> None:
         self.end(verb)
@@ -62,46 +62,47 @@ class OwnRules(Rules):
         return self.commits_each_write
 
     def after_statement(self) -> None:
-        if self._surprise is not None and self._has_only_ddl():
+        if self._unexpected is not None and self._has_only_ddl():
             self.transactions.count_names_as_committed()
 
     def before_rollback(self) -> None:
-        surprise = self._surprise
-        if surprise is not None and surprise.transaction.is_open and surprise.stored_by_sqlite3:
-            log.warning(_LOST_WORK, surprise.stored_by_sqlite3)
+        unexpected = self._unexpected
+        if unexpected is not None and unexpected.transaction.is_open and unexpected.stored_by_sqlite3:
+            log.warning(_LOST_WORK, unexpected.stored_by_sqlite3)
 
     def set_foreign_keys(self, is_on: bool) -> None:
         if self._has_only_ddl() and is_on != self.session.foreign_keys:
-            # sqlite3 has committed the DDL, and obeys. Ignoring the pragma would let rows lose their parents.
+            # sqlite3 would have committed the DDL and applied the pragma. Ignoring the pragma could leave orphaned
+            # rows.
             self.session.foreign_keys = is_on
             self.end("COMMIT")
         else:
             super().set_foreign_keys(is_on)
 
     def _has_only_ddl(self) -> bool:
-        surprise = self._surprise
-        return surprise is not None and surprise.transaction.is_open and surprise.has_only_ddl
+        unexpected = self._unexpected
+        return unexpected is not None and unexpected.transaction.is_open and unexpected.has_only_ddl
 
-    def _follow_surprise(self, statement: Statement) -> None:
-        surprise = self._surprise
-        if surprise is None or surprise.transaction is not self.session.transaction:
-            self._surprise = None
+    def _track_unexpected(self, statement: Statement) -> None:
+        unexpected = self._unexpected
+        if unexpected is None or unexpected.transaction is not self.session.transaction:
+            self._unexpected = None
             return
-        if surprise.has_only_ddl and statement.verb == "BEGIN":
-            # sqlite3 has committed the DDL. If that has failed here, a repeated BEGIN fails too.
+        if unexpected.has_only_ddl and statement.verb == "BEGIN":
+            # sqlite3 would have committed the DDL. If that commit fails here, a repeated BEGIN fails too.
             self.end("COMMIT")
-        if surprise.began_with_savepoint and statement.verb == "RELEASE":
-            surprise.stored_by_sqlite3 = "a released savepoint"
-        if not surprise.transaction.is_open or not (_is_ddl(statement) or statement.kind is Kind.READ):
-            surprise.has_only_ddl = False
+        if unexpected.began_with_savepoint and statement.verb == "RELEASE":
+            unexpected.stored_by_sqlite3 = "a released savepoint"
+        if not unexpected.transaction.is_open or not (_is_ddl(statement) or statement.kind is Kind.READ):
+            unexpected.has_only_ddl = False
 
 
-def _surprise_of(first: Statement, transaction: TransactionState) -> _Surprise:
+def _describe_unexpected(first: Statement, transaction: TransactionState) -> _UnexpectedTransaction:
     if _is_ddl(first):
-        return _Surprise(transaction, stored_by_sqlite3="its DDL", has_only_ddl=True)
+        return _UnexpectedTransaction(transaction, stored_by_sqlite3="its DDL", has_only_ddl=True)
     if first.kind is Kind.SAVEPOINT:
-        return _Surprise(transaction, began_with_savepoint=True)
-    return _Surprise(transaction, stored_by_sqlite3="a write that begins with WITH")
+        return _UnexpectedTransaction(transaction, began_with_savepoint=True)
+    return _UnexpectedTransaction(transaction, stored_by_sqlite3="a write that begins with WITH")
 
 
 def _is_ddl(statement: Statement) -> bool:

@@ -1,4 +1,4 @@
-"""SQL in place of peewee's `date_part` and `date_trunc`, which implement `.year` and `.truncate()` in Python."""
+"""Rewrites peewee's `date_part` and `date_trunc` (the Python functions behind `.year` and `.truncate()`) as SQL."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dbaccessor.sql import tokens
 from dbaccessor.sql.tokens import Token
 
 _RESULT_TYPES: Final = {"DATE_PART": "INTEGER", "DATE_TRUNC": "TEXT"}
-# For each function and unit, the format of strftime.
+# The strftime format for each function and unit.
 _FORMATS: Final = {
     "DATE_PART": {"year": "%Y", "month": "%m", "day": "%d", "hour": "%H", "minute": "%M", "second": "%S"},
     "DATE_TRUNC": {
@@ -24,9 +24,9 @@ _FORMATS: Final = {
         "second": "%Y-%m-%d %H:%M:%S",
     },
 }
-# The rest of a CASE that gives strftime the moment that peewee would read. peewee ignores what follows the seconds,
-# and gives a time the date of `strptime`. Its versions differ in the other forms, so these raise an error. SQL has no
-# function for that, but the error for a bad JSON path quotes the path.
+# The rest of a CASE expression that gives strftime the timestamp that peewee would parse. peewee ignores anything after
+# the seconds, and gives a bare time the default date of `strptime`. Its versions disagree on other formats, so those
+# raise an error. SQL has no function for raising one, but the error for an invalid JSON path quotes the path.
 _MOMENT: Final = (
     ", '') IN ('', 0) THEN NULL"
     " WHEN {value} GLOB '????-??-??[ T]??:??:??*' OR {value} GLOB '????-??-??[ T]??:??' OR {value} GLOB '????-??-??'"
@@ -37,7 +37,7 @@ _MOMENT: Final = (
 
 
 class PeeweeDates(rewriting.Substitute):
-    """Replaces the calls of those of the two functions that are peewee's own."""
+    """Replaces calls to either function, provided that its definition is peewee's own."""
 
     triggers = ("date_part", "date_trunc")
 
@@ -67,15 +67,15 @@ def _is_original(name: str, function: object) -> bool:
     )
 
 
-def _edits(sql: str, found: Sequence[Token], names: Collection[str]) -> Iterator[Edit]:
-    for at, name in enumerate(found):
-        if name.is_word(*names) and (call := rewriting.call_with_two_arguments(found, at)):
+def _edits(sql: str, sql_tokens: Sequence[Token], names: Collection[str]) -> Iterator[Edit]:
+    for index, name in enumerate(sql_tokens):
+        if name.is_word(*names) and (call := rewriting.call_with_two_arguments(sql_tokens, index)):
             comma, closing = call
             cases = " ".join(f"WHEN '{unit}' THEN '{form}'" for unit, form in _FORMATS[name.text].items())
-            value = rewriting.repeatable(sql, found, comma.end, closing.start)
+            value = rewriting.repeatable(sql, sql_tokens, comma.end, closing.start)
             value = rewriting.apply(value, _edits(value, tokens.split(value), names))
             moment = _MOMENT.format(value=value, name=name.text.lower())
             # The + removes the affinity of CAST, because the result of a function has none.
-            yield Edit(name.start, found[at + 1].end, f"(+CAST(/*{name.text}*/strftime(CASE ")
+            yield Edit(name.start, sql_tokens[index + 1].end, f"(+CAST(/*{name.text}*/strftime(CASE ")
             yield Edit(comma.start, comma.end, f" {cases} END, CASE WHEN coalesce(")
             yield Edit(closing.start, closing.end, f"{moment}) AS {_RESULT_TYPES[name.text]}))")

@@ -1,4 +1,4 @@
-"""Answers the pragmas of `pragmas`, and gives those that act at once their effect."""
+"""Handles the pragmas defined in `pragmas`, and applies those that take effect immediately."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ WAIT_SECONDS: Final = 10
 
 
 class PragmaAnswers(Answer):
-    """The pragmas that belong to one connection."""
+    """Handles per-connection pragmas."""
 
     triggers = ("pragma",)
 

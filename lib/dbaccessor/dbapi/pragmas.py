@@ -1,6 +1,6 @@
-"""The pragmas that belong to one connection. It answers them itself, because the leader's connections are pooled.
+"""Emulates per-connection pragmas in the client, because the leader's connections are pooled.
 
-`dbaccessor.sql.statements` judges every other pragma, and every one that is sent from here.
+`dbaccessor.sql.statements` validates all other pragmas, and any that are sent from here.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from dbaccessor.sql import tokens
 from dbaccessor.sql.rows import Rows
 
 NO_ROWS: Final = Rows((), ())
-# The connection itself gives these their effect.
+# The connection implements these itself.
 _SWITCHES: Final = ("case_sensitive_like", "foreign_keys", "query_only", "writable_schema")
 # These act on the leader's connection that runs a transaction. Each transaction begins with those that are on.
 _FOR_TRANSACTIONS: Final = ("defer_foreign_keys", "legacy_alter_table", "recursive_triggers", "secure_delete")
-# No value of these changes a result. As SQLite does when it cannot change a setting, they report the one that holds.
+# These never change a result. Like SQLite when it cannot change a setting, they report the value in effect.
 _TUNING: Final[dict[str, int | str]] = {
     **dict.fromkeys(("analysis_limit", "auto_vacuum", "cache_spill", "cell_size_check", "checkpoint_fullfsync"), 0),
     **dict.fromkeys(("fullfsync", "hard_heap_limit", "mmap_size", "read_uncommitted", "soft_heap_limit"), 0),
@@ -32,23 +32,23 @@ _TUNING: Final[dict[str, int | str]] = {
     "synchronous": 2,
     "trusted_schema": 1,
 }
-# Another value of these would change results, or let rows break their constraints.
+# Any other value for these would change results, or allow constraint violations.
 _FIXED: Final[dict[str, int | str]] = {
     **dict.fromkeys(("count_changes", "empty_result_callbacks", "full_column_names", "ignore_check_constraints"), 0),
     "locking_mode": "normal",
     "reverse_unordered_selects": 0,
     "short_column_names": 1,
 }
-# Upkeep that the node does by itself, or that changes no result.
-_CHORES: Final = {
+# Maintenance that the node does automatically, or that changes no result.
+_MAINTENANCE: Final = {
     **dict.fromkeys(("incremental_vacuum", "optimize", "shrink_memory"), NO_ROWS),
     "wal_checkpoint": Rows(("busy", "log", "checkpointed"), ((0, 0, 0),)),
 }
-_ANSWER_WHEN_SET: Final = (
+_RETURN_ROW_WHEN_SET: Final = (
     *("analysis_limit", "busy_timeout", "hard_heap_limit", "journal_mode", "journal_size_limit", "locking_mode"),
     *("mmap_size", "secure_delete", "soft_heap_limit", "threads", "wal_autocheckpoint"),
 )
-_NAMES: Final = {"busy_timeout", *_SWITCHES, *_FOR_TRANSACTIONS, *_TUNING, *_FIXED, *_CHORES}
+_NAMES: Final = {"busy_timeout", *_SWITCHES, *_FOR_TRANSACTIONS, *_TUNING, *_FIXED, *_MAINTENANCE}
 _WORDS: Final = {"on": 1, "true": 1, "yes": 1, "off": 0, "false": 0, "no": 0}
 _LEVELS: Final[dict[str, tuple[str, ...]]] = {
     "auto_vacuum": ("none", "full", "incremental"),
@@ -60,23 +60,23 @@ _FORM: Final = re.compile(r"pragma (?:main \. )?(\w+)(?: = ((?:[-+] )?[\w.-]+)| 
 
 @dataclass(frozen=True)
 class Pragma:
-    """A parsed PRAGMA. `value` is None if it only asks."""
+    """A parsed PRAGMA. `value` is None if it only queries the setting."""
 
     name: str
     value: str | None
 
 
 def parse(sql: str) -> Pragma | None:
-    """Return the pragma if the connection answers it. Raises Refused."""
-    found = _FORM.fullmatch(" ".join(token.text for token in tokens.split(sql)[:9]).lower())
-    if found is None or found[1] not in _NAMES:
+    """Return the pragma if the connection handles it itself, or else None. Raises Refused."""
+    match = _FORM.fullmatch(" ".join(token.text for token in tokens.split(sql)[:9]).lower())
+    if match is None or match[1] not in _NAMES:
         return None
-    value = found[2] or found[3]
-    return Pragma(found[1], value and value.replace(" ", ""))
+    value = match[2] or match[3]
+    return Pragma(match[1], value and value.replace(" ", ""))
 
 
 class Settings:
-    """The values of one connection. `foreign_keys` and `busy_timeout` are its session's, and only pass through here."""
+    """A connection's pragma values. `foreign_keys` and `busy_timeout` belong to its session, and are mirrored here."""
 
     def __init__(self) -> None:
         self.values: dict[str, int | str] = dict.fromkeys(("busy_timeout", *_SWITCHES, *_FOR_TRANSACTIONS), 0)
@@ -84,36 +84,38 @@ class Settings:
         self._defaults = {name: self.values[name] for name in _FOR_TRANSACTIONS}
         self._is_read_only = False
         self.repeats_tuning = False
-        """Whether a pragma that only tunes reports the number that the program has set, as in SQLite."""
+        """Whether a tuning pragma reports back the number that the program has set, as in SQLite."""
 
     def make_read_only(self) -> None:
-        """Switch `query_only` on for good."""
+        """Turn `query_only` on permanently."""
         self._is_read_only = True
         self.values["query_only"] = 1
 
     def apply(self, pragma: Pragma) -> Rows:
-        """Return what SQLite would answer. Raises ProgrammingError or NotSupportedError, and then changes nothing."""
+        """Apply a pragma and return SQLite's result. On ProgrammingError or NotSupportedError, nothing is changed."""
         name = pragma.name
-        if name in _CHORES:
-            return _CHORES[name]
+        if name in _MAINTENANCE:
+            return _MAINTENANCE[name]
         if name in _TUNING:
             if self.repeats_tuning and (number := _tuning_number(name, pragma.value or "")) is not None:
                 self.values[name] = number
         elif pragma.value is not None and not (name == "query_only" and self._is_read_only):
-            value = _value(name, pragma.value)
+            value = _parse_value(name, pragma.value)
             if name not in _FIXED:
                 self.values[name] = value
             elif value != _FIXED[name]:
                 raise NotSupportedError(
                     f"PRAGMA {name} is always {_FIXED[name]}, because all connections share the leader's SQLite"
                 )
-        if pragma.value is not None and name not in _ANSWER_WHEN_SET:
+        if pragma.value is not None and name not in _RETURN_ROW_WHEN_SET:
             return NO_ROWS
         return Rows(("timeout" if name == "busy_timeout" else name,), (((_TUNING | _FIXED | self.values)[name],),))
 
     def unsent(self, sent: dict[str, int | str]) -> dict[str, int | str]:
-        """Return the values that a transaction lacks if it has got those in `sent`."""
-        return {name: self.values[name] for name, has in (self._defaults | sent).items() if self.values[name] != has}
+        """Return the settings that a transaction still needs, given those in `sent`."""
+        return {
+            name: self.values[name] for name, value in (self._defaults | sent).items() if self.values[name] != value
+        }
 
     def end_transaction(self) -> None:
         self.values["defer_foreign_keys"] = 0
@@ -127,7 +129,7 @@ def _tuning_number(name: str, text: str) -> int | None:
     return int(text) if re.fullmatch(r"[-+]?[0-9]{1,18}", text) else _WORDS.get(text)
 
 
-def _value(name: str, text: str) -> int | str:
+def _parse_value(name: str, text: str) -> int | str:
     is_number = re.fullmatch(r"([-+]?[0-9]{1,10})(\.[0-9]*)?", text)
     text = is_number[1] if is_number else text  # SQLite ignores a fraction too.
     if name == "locking_mode":

@@ -1,4 +1,4 @@
-"""Turns a program's SQL into the checked statement that is sent, or answers it without sending it."""
+"""Turns a program's SQL into the validated statement to send, or handles it without sending anything."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _VERB: Final = re.compile(r"\s*[A-Za-z]")
 
 
 class Preparer:
-    """Applies the answers and rewrites of one connection. Most statements have none of their triggers, and skip all."""
+    """Applies a connection's `Answer` and `Rewrite` objects. Most statements have no trigger word and skip them."""
 
     def __init__(self, rules: Rules, functions: Functions) -> None:
         self.limits = Limits()
         self.check_write: Callable[[Statement], None] | None = None
-        """Sees each write before it is sent, and may refuse it."""
+        """Called before each write is sent, and may reject it."""
         self._functions = functions
         self._answers = self._make_answers(rules)
         self._rewrites = self._make_rewrites(rules)
@@ -38,7 +38,7 @@ class Preparer:
         self._triggers = frozenset().union(*triggers)
 
     def prepare(self, sql: str) -> Prepared | Result:
-        """Return what `read` returns, or the result of a statement that the connection answers itself.
+        """Return the same as `read`, or the result of a statement that the connection handles itself.
 
         Unlike `read`, this leaves REGEXP alone in a query that may call the program's own function.
         """
@@ -57,7 +57,7 @@ class Preparer:
         return self._rewrite(sql, words)
 
     def read(self, sql: str) -> Prepared:
-        """Check and rewrite a statement. Raises Refused, or an exception of PEP 249."""
+        """Validate and rewrite a statement. Raises Refused or a PEP 249 exception."""
         return self._rewrite(sql, _find(self._triggers, sql))
 
     def _rewrite(self, sql: str, words: frozenset[str]) -> Prepared:
@@ -101,7 +101,7 @@ class Preparer:
 
 
 def _find(triggers: frozenset[str], sql: str) -> frozenset[str]:
-    """Return the triggers that this text contains."""
+    """Return the trigger words that `sql` contains."""
     return frozenset(filter(str.lower(sql).__contains__, triggers))
 
 

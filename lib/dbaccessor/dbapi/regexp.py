@@ -1,4 +1,4 @@
-"""Lets the member's `regexp` stand in where a program's cannot run, if both agree on `regexp_samples`."""
+"""Substitutes the member's `regexp` where a program's own cannot run, if the two agree on `regexp_samples`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dbaccessor.support import interruptions
 
 log = logging.getLogger("dbaccessor.dbapi.extensions")
 
-# The comments in the edits let `rewriting.original_name` tell them from the program's own text.
+# The SQL comments in the edits let `rewriting.original_name` distinguish them from the program's own text.
 
 REGEXP: Final = "REGEXP"
 DIFFERS: Final = "the member's built-in regexp is re.search without flags, and yours returns different results"
@@ -42,9 +42,9 @@ _BEFORE_OPERAND: Final = (
 
 
 class Regexp(rewriting.Rewrite):
-    """Lets each REGEXP treat values that are not text as the program's function does.
+    """Makes each REGEXP treat non-text values as the program's function does.
 
-    The member's own reads a number as text. For NULL it gives NULL, with which NOT REGEXP would skip the row.
+    The member's function reads a number as text. It returns NULL for NULL, which would make NOT REGEXP skip the row.
     """
 
     triggers = ("regexp",)
@@ -52,7 +52,7 @@ class Regexp(rewriting.Rewrite):
 
     def __init__(self) -> None:
         self.search: Search | None = None
-        """None unless samples have shown that the member's `regexp` can stand in for the program's."""
+        """None unless sampling has shown that the member's `regexp` can replace the program's."""
         self.prefers_own = False
         """Whether a query calls the program's function where it can, and otherwise the member's."""
 
@@ -64,7 +64,7 @@ class Regexp(rewriting.Rewrite):
         if self.search.has_other_answers:
             yield from _edits(sql, found, self.search)
         if self.search.refused_types and not found[0].is_word("CREATE", "ALTER"):
-            yield from _failing_for(self.search.refused_types, sql, found)
+            yield from _reject_types(self.search.refused_types, sql, found)
 
 
 def is_of_framework(function: object) -> bool:
@@ -73,7 +73,7 @@ def is_of_framework(function: object) -> bool:
 
 
 def tolerant(definition: Definition) -> Function:
-    """Return the function, but with the member's rules where it fails for NULL or a number.
+    """Wrap the function so that it follows the member's rules where it would fail on NULL or a number.
 
     Otherwise, a query would fail on a replica for a row that it accepts on the leader.
     """
@@ -102,24 +102,24 @@ def warn_of_stand_in() -> None:
     )
 
 
-def _edits(sql: str, found: Sequence[Token], search: Search) -> Iterator[Edit]:
-    padded = [*found, *[Token("end", "", -1, len(sql), len(sql))] * 3]
-    for at in (at for at, token in enumerate(found) if token.is_word(REGEXP)):
-        if found[0].is_word("CREATE", "ALTER"):
+def _edits(sql: str, sql_tokens: Sequence[Token], search: Search) -> Iterator[Edit]:
+    padded = [*sql_tokens, *[Token("end", "", -1, len(sql), len(sql))] * 3]
+    for at in (at for at, token in enumerate(sql_tokens) if token.is_word(REGEXP)):
+        if sql_tokens[0].is_word("CREATE", "ALTER"):
             raise NotSupportedError(_PLAIN_REGEXP)
-        is_negated = found[at - 1].is_word("NOT")
-        if call := rewriting.call_with_two_arguments(found, at):
+        is_negated = sql_tokens[at - 1].is_word("NOT")
+        if call := rewriting.call_with_two_arguments(sql_tokens, at):
             if search.takes_only_text:
-                yield from _only_text(call[0].end, call[1].start)
+                yield from _null_unless_text(call[0].end, call[1].start)
             if search.is_false_for_null:
-                yield Edit(found[at].start, found[at].start, "coalesce(/*regexp*/")
+                yield Edit(sql_tokens[at].start, sql_tokens[at].start, "coalesce(/*regexp*/")
                 yield Edit(call[1].end, call[1].end, ", /*regexp*/0)")
             continue
         if search.takes_only_text:
             last = at - 1 - is_negated
-            if (first := _start_of_operand(found, last)) is None:
+            if (first := _start_of_operand(sql_tokens, last)) is None:
                 raise NotSupportedError(_PLAIN_REGEXP)
-            yield from _only_text(found[first].start, found[last].end)
+            yield from _null_unless_text(sql_tokens[first].start, sql_tokens[last].end)
         if search.is_false_for_null:
             after = rewriting.skip_pattern(padded, at + 1, _PLAIN_REGEXP)
             if padded[after].kind not in ("word", "quoted", "end") and padded[after].text not in ",)=!":
@@ -129,25 +129,26 @@ def _edits(sql: str, found: Sequence[Token], search: Search) -> Iterator[Edit]:
             yield Edit(end, end, " IS NOT /*regexp*/(0)" if is_negated else " IS /*regexp*/(1)")
 
 
-def _failing_for(types: Sequence[str], sql: str, found: Sequence[Token]) -> Iterator[Edit]:
-    """Raise an error for a value of these types. The member's `regexp` would search the text that `str` makes of it."""
-    listed = ", ".join(map(rewriting.literal, types))
-    for at in (at for at, token in enumerate(found) if token.is_word(REGEXP)):
-        if not found[at - 1].is_word("INTO") and (call := rewriting.call_with_two_arguments(found, at)):
+def _reject_types(types: Sequence[str], sql: str, sql_tokens: Sequence[Token]) -> Iterator[Edit]:
+    """Yield edits that raise an error for values of these types, whose `str` the member's `regexp` would search."""
+    type_list = ", ".join(map(rewriting.literal, types))
+    for at in (at for at, token in enumerate(sql_tokens) if token.is_word(REGEXP)):
+        if not sql_tokens[at - 1].is_word("INTO") and (call := rewriting.call_with_two_arguments(sql_tokens, at)):
             start = call[0].end
             end = call[1].start
         else:
-            last = at - 1 - found[at - 1].is_word("NOT")
-            first = _start_of_operand(found, last)
-            if first is None or not _can_be_blob(found[last]):  # Most longer operands, such as `a || b`, give none.
+            last = at - 1 - sql_tokens[at - 1].is_word("NOT")
+            first = _start_of_operand(sql_tokens, last)
+            # Most longer operands, such as `a || b`, yield no blob.
+            if first is None or not _can_be_blob(sql_tokens[last]):
                 continue
-            start = found[first].start
-            end = found[last].end
-        kind = f"typeof{rewriting.repeatable(sql, found, start, end)}"
+            start = sql_tokens[first].start
+            end = sql_tokens[last].end
+        kind = f"typeof{rewriting.repeatable(sql, sql_tokens, start, end)}"
         # SQL has no function that raises an error, but the error for a bad JSON path quotes the path.
         error = f"json_extract('0', 'the regexp of the member cannot stand in for yours for the type ' || {kind})"
         yield Edit(start, start, "(nullif(/*regexp*/")
-        yield Edit(end, end, f", CASE WHEN {kind} IN /*regexp*/({listed}) THEN {error} END))")
+        yield Edit(end, end, f", CASE WHEN {kind} IN /*regexp*/({type_list}) THEN {error} END))")
 
 
 def _can_be_blob(last: Token) -> bool:
@@ -157,19 +158,19 @@ def _can_be_blob(last: Token) -> bool:
     return not last.is_word(*_BEFORE_OPERAND, "END", "NULL", "ISNULL", "NOTNULL")
 
 
-def _only_text(start: int, end: int) -> Iterator[Edit]:
-    """Turn any value but a text into NULL. The operand stands only once, because it may have a parameter."""
+def _null_unless_text(start: int, end: int) -> Iterator[Edit]:
+    """Yield edits that turn non-text values into NULL. The operand appears only once, as it may contain a parameter."""
     yield Edit(start, start, "(SELECT /*regexp*/v FROM (SELECT ")
     yield Edit(end, end, " AS /*regexp*/v) WHERE typeof(v) = 'text')")
 
 
-def _start_of_operand(found: Sequence[Token], last: int) -> int | None:
-    """Return where the column, value, call or parenthesis that ends here begins. None if the operand is longer."""
+def _start_of_operand(sql_tokens: Sequence[Token], last: int) -> int | None:
+    """Return where the column, value, call or parenthesis ending at `last` begins, or None for a longer operand."""
     at = last
-    if (found[at].kind, found[at].text) == ("other", ")"):
-        at = next((n for n in reversed(range(at)) if found[n].depth <= found[last].depth), 0) + 1
-        at -= at > 1 and found[at - 1].kind == "word" and not found[at - 1].is_word(*_BEFORE_OPERAND)
-    while at > 2 and (found[at - 1].kind, found[at - 1].text) == ("other", "."):
+    if (sql_tokens[at].kind, sql_tokens[at].text) == ("other", ")"):
+        at = next((n for n in reversed(range(at)) if sql_tokens[n].depth <= sql_tokens[last].depth), 0) + 1
+        at -= at > 1 and sql_tokens[at - 1].kind == "word" and not sql_tokens[at - 1].is_word(*_BEFORE_OPERAND)
+    while at > 2 and (sql_tokens[at - 1].kind, sql_tokens[at - 1].text) == ("other", "."):
         at -= 2
-    before = found[at - 1]
+    before = sql_tokens[at - 1]
     return at if before.is_word(*_BEFORE_OPERAND) or rewriting.is_sign(before, "(,") else None

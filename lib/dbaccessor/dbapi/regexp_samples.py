@@ -12,8 +12,8 @@ from dbaccessor.support import interruptions
 Function = Callable[[Any, Any], object]
 
 _PUNCTUATION: Final = "!\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~"
-# A pattern, a text, and whether `re.search` finds one in the other.
-_TEXTS: Final = (
+# Each sample is a pattern, a string, and whether `re.search` finds a match.
+_TEXT_SAMPLES: Final = (
     (r"\d", "a1b", True),  # match, fullmatch
     ("a", "banana", True),  # a count of the matches
     ("^(a|b)+c?$", "abab", True),
@@ -33,10 +33,10 @@ _TEXTS: Final = (
     ("a%|a_", "ab", False),  # the wildcards of LIKE
     ("b", "a" * 5000 + "b", True),
 )
-# For each of SQLite's other types, a value, and a pattern for the text that the member makes of it.
-_OTHERS: Final = {"integer": (12, "^12$"), "real": (1.5, r"^1\.5$"), "blob": (b"ab", "^b'ab'$")}
+# For each non-text SQLite type: a value, and a pattern that matches the member's conversion of it to text.
+_NON_TEXT_SAMPLES: Final = {"integer": (12, "^12$"), "real": (1.5, r"^1\.5$"), "blob": (b"ab", "^b'ab'$")}
 _NO_MATCH: Final = "a^"
-# Each of these is a pair of answers: for a pattern that matches, and for one that does not.
+# Each of these is a pair of results: one for a pattern that matches, and one for a pattern that does not.
 _SEARCHES: Final = (True, False)
 _FAILS: Final = (Exception, Exception)
 _FALSE: Final = (False, False)
@@ -44,36 +44,36 @@ _NULL: Final = (None, None)
 
 
 class Search(NamedTuple):
-    """How a function that searches text like the member's treats other values."""
+    """How a `regexp` function that agrees with the member's on text treats other values."""
 
     is_false_for_null: bool
     takes_only_text: bool
     """Whether it treats a number or a blob like NULL."""
     refused_types: tuple[str, ...] = ()
-    """The types for which the member cannot give its answer, as `typeof` names them."""
+    """The types for which the member cannot reproduce its result, as named by `typeof`."""
 
     @property
     def has_other_answers(self) -> bool:
-        """Whether it has an answer that differs from that of the member's `regexp`."""
+        """Whether any of its results differ from those of the member's `regexp`."""
         return self.is_false_for_null or self.takes_only_text
 
 
 def compare(function: Function) -> Search | None:
-    """Return None if the member's `regexp` cannot stand in for this function."""
-    if any(_answer(function, pattern, text) != is_found for pattern, text, is_found in _TEXTS):
+    """Sample a function and describe its behaviour. Return None if the member's `regexp` cannot replace it."""
+    if any(_sample_result(function, pattern, text) != is_found for pattern, text, is_found in _TEXT_SAMPLES):
         return None
-    for_null = _answers(function, "^", None)
-    if for_null not in (_FAILS, _FALSE, _NULL):
+    null_results = _sample_results(function, "^", None)
+    if null_results not in (_FAILS, _FALSE, _NULL):
         return None
-    if for_null == _FAILS:
-        for_null = _FALSE if _answer(function, None, "a") == 0 else _NULL
-    others = {kind: _answers(function, pattern, value) for kind, (value, pattern) in _OTHERS.items()}
-    if set(others.values()) - {_FAILS} == {for_null}:
-        return Search(for_null == _FALSE, takes_only_text=True)
+    if null_results == _FAILS:
+        null_results = _FALSE if _sample_result(function, None, "a") == 0 else _NULL
+    by_type = {kind: _sample_results(function, pattern, value) for kind, (value, pattern) in _NON_TEXT_SAMPLES.items()}
+    if set(by_type.values()) - {_FAILS} == {null_results}:
+        return Search(null_results == _FALSE, takes_only_text=True)
     # A number for which the function fails is read as text. A blob's `repr` would give nonsense.
-    read_as_text = {kind for kind, pair in others.items() if pair == _SEARCHES or (pair == _FAILS and kind != "blob")}
-    refused_types = tuple(kind for kind in others if kind not in read_as_text)
-    return Search(for_null == _FALSE, takes_only_text=False, refused_types=refused_types)
+    read_as_text = {kind for kind, pair in by_type.items() if pair == _SEARCHES or (pair == _FAILS and kind != "blob")}
+    refused_types = tuple(kind for kind in by_type if kind not in read_as_text)
+    return Search(null_results == _FALSE, takes_only_text=False, refused_types=refused_types)
 
 
 class Definition:
@@ -83,19 +83,19 @@ class Definition:
         self.function = function
         self.deterministic = deterministic
         self.sample = functools.cache(lambda: compare(function))
-        """Returns what `compare` returns."""
+        """A cached call to `compare`."""
 
     def differs(self) -> bool:
-        """Return whether the function has any answer that differs from that of the member's `regexp`."""
+        """Return whether any of the function's results differ from those of the member's `regexp`."""
         search = self.sample()
         return search is None or search.has_other_answers
 
 
-def _answers(function: Function, matching_pattern: str, value: object) -> tuple[object, object]:
-    return _answer(function, matching_pattern, value), _answer(function, _NO_MATCH, value)
+def _sample_results(function: Function, matching_pattern: str, value: object) -> tuple[object, object]:
+    return _sample_result(function, matching_pattern, value), _sample_result(function, _NO_MATCH, value)
 
 
-def _answer(function: Function, pattern: str | None, value: object) -> object:
+def _sample_result(function: Function, pattern: str | None, value: object) -> object:
     """Return the function's result, or the class Exception if sqlite3 would report an error."""
     try:
         result = function(pattern, value)

@@ -1,7 +1,7 @@
-"""The two ways in which a connection treats SQL specially: a `Rewrite` edits it, and an `Answer` replaces the leader.
+"""Base classes for special SQL handling: a `Rewrite` edits a statement, and an `Answer` handles it in the client.
 
-Both do what SQLite would do with the state of its connection, because the leader's connections are pooled.
-The new text is checked like any other, so nothing here can get past `dbaccessor.sql.statements`.
+Both emulate SQLite's per-connection state, because the leader's connections are pooled. Rewritten SQL is validated like
+any other, so nothing here can bypass `dbaccessor.sql.statements`.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ class Edit:
 
 
 class Answer:
-    """A kind of statement that the connection answers itself."""
+    """A kind of statement that the connection handles itself."""
 
     triggers: ClassVar[tuple[str, ...]]
-    """Words in lower case. `result` sees only a statement whose text contains one of them."""
+    """Lower-case words. `result` is called only for statements that contain one of them."""
 
     def result(self, sql: str) -> Result | None:
-        """Return None if the statement is not of this kind."""
+        """Return the statement's result, or None if it is not of this kind."""
         raise NotImplementedError
 
 
@@ -48,24 +48,24 @@ class Rewrite:
     """A change to the text of statements, before they are sent."""
 
     triggers: ClassVar[tuple[str, ...]]
-    """Words in lower case. The methods see only a statement whose text contains one of them."""
+    """Lower-case words. The methods are called only for statements that contain one of them."""
     sees_definitions: ClassVar[bool] = False
     """Whether they also see CREATE and ALTER. An edit there would be stored, and apply to all connections."""
 
     def applies_to(self, sql: str) -> bool:
-        """Return False if there are certainly no edits, which spares the search through the tokens."""
+        """Return False if there are definitely no edits, which avoids scanning the tokens."""
         return True
 
     def edits(self, sql: str, found: Sequence[Token]) -> Iterable[Edit]:
-        """`found` has the tokens of `sql`. Raises NotSupportedError if no edit gives the right result."""
+        """Return the edits for `sql`, whose tokens are `found`. Raises NotSupportedError if none is correct."""
         raise NotImplementedError
 
 
 class Substitute(Rewrite):
-    """SQL in place of the functions that a framework defines in Python."""
+    """A rewrite that replaces a framework's Python functions with SQL."""
 
     def offer(self, name: str, function: object) -> bool:
-        """Note a new definition of this name, and return whether its calls are replaced."""
+        """Record a new definition of this name, and return whether calls to it will be replaced."""
         raise NotImplementedError
 
 
@@ -86,11 +86,11 @@ def original_name(column: str, sql: str, edits: Iterable[Edit]) -> str:
 
 
 def called(sql: str, names: Collection[str]) -> str | None:
-    """Return one of these functions or collations that the statement uses. The names are in capitals."""
+    """Return one of these functions or collations that the statement uses, or None. `names` must be upper case."""
     if not any(name in sql.upper() for name in names):
         return None
-    found = tokens.split(sql)
-    for before, token, after in zip(found, found[1:], [*found[2:], found[0]], strict=False):
+    sql_tokens = tokens.split(sql)
+    for before, token, after in zip(sql_tokens, sql_tokens[1:], [*sql_tokens[2:], sql_tokens[0]], strict=False):
         is_call = is_sign(after, "(") and not before.is_word(*_BEFORE_TABLE)
         is_use = is_call or before.is_word("COLLATE") or token.is_word(*_CALLING_KEYWORDS)
         if is_use and token.text.upper() in names:
@@ -124,7 +124,7 @@ def numbered_parameters(found: Iterable[Token]) -> Iterator[tuple[Token, int]]:
 
 
 def repeatable(sql: str, found: Sequence[Token], start: int, end: int) -> str:
-    """Return this expression with a number at each `?`, so that a copy of it takes no further value."""
+    """Return the expression with each `?` numbered, so that repeating it consumes no extra parameter."""
     numbers = [
         Edit(token.start - start, token.end - start, f"?{number}")
         for token, number in numbered_parameters(found)
@@ -146,7 +146,7 @@ def literal(value: Value) -> str:
 
 
 def skip_pattern(padded: Sequence[Token], at: int, remedy: str) -> int:
-    """Return the position behind operands that are joined by ||. Raises NotSupportedError for any other pattern."""
+    """Return the index after a pattern of operands joined by ||. Raises NotSupportedError for any other pattern."""
     while True:
         first = padded[at]
         if not is_sign(first, "("):
@@ -166,7 +166,7 @@ def skip_pattern(padded: Sequence[Token], at: int, remedy: str) -> int:
 
 
 def call_with_two_arguments(found: Sequence[Token], at: int) -> tuple[Token, Token] | None:
-    """If the name at this position is such a call, return its comma and its closing parenthesis."""
+    """If the name at index `at` starts a two-argument call, return its comma and closing parenthesis."""
     commas: list[Token] = []
     for token in found[at + 1 :]:
         if token.depth <= found[at].depth:

@@ -1,7 +1,7 @@
 """The transaction rules of a connection, which decide when a transaction begins and ends.
 
-There are two sets: `own_rules` and `sqlite3_rules`. A connection gets one of them when it opens. The rules only decide,
-and `transactions.Transactions` carries that out.
+There are two rule sets, `own_rules` and `sqlite3_rules`, and a connection gets one of them when it opens. The rules
+only make decisions, which `transactions.Transactions` carries out.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Many(enum.Enum):
 
 
 class Rules:
-    """What both sets of rules have in common. Not thread-safe. The methods raise the errors of `dbaccessor.errors`."""
+    """The base class of both rule sets. Not thread-safe. The methods raise the errors of `dbaccessor.errors`."""
 
     policy: ClassVar[Policy]
 
@@ -45,14 +45,14 @@ class Rules:
         self.level: str | EllipsisType | None = ...
         """The `isolation_level`, or an ellipsis if the program has not set one."""
 
-    # Each set of rules answers these.
+    # Each rule set implements these.
 
     def begin_for(self, statement: Statement, *, in_script: bool = False) -> None:
         """Begin a transaction if this statement needs one. Its values are bound, and it runs next."""
         raise NotImplementedError
 
     def finish(self, verb: str) -> None:
-        """Do what the program's `commit()` or `rollback()` asks for. `verb` is COMMIT or ROLLBACK."""
+        """Handle the program's `commit()` or `rollback()` call. `verb` is COMMIT or ROLLBACK."""
         raise NotImplementedError
 
     def plan_many(self) -> Many:
@@ -62,7 +62,7 @@ class Rules:
         """Return whether the `isolation_level` that the program has just set commits an open transaction."""
         raise NotImplementedError
 
-    # A set of rules may add to these.
+    # A rule set may extend these.
 
     def set_autocommit(self, mode: int) -> None:
         if mode not in (True, False, LEGACY_TRANSACTION_CONTROL):
@@ -73,14 +73,14 @@ class Rules:
         """Begin a transaction if one must always be open."""
 
     def after_statement(self) -> None:
-        """Note that the statement of `begin_for` has succeeded."""
+        """Called after the statement that was passed to `begin_for` has succeeded."""
 
     def before_script(self) -> None:
         if self.session.transaction.is_open:
             self.end("COMMIT")
 
     def before_rollback(self) -> None:
-        """Note that `rollback()`, `close()` or the garbage collector is about to roll back."""
+        """Called just before `rollback()`, `close()` or the garbage collector rolls back."""
 
     def control(self, verb: str, sql: str) -> None:
         """Run BEGIN, COMMIT, END or ROLLBACK."""
@@ -104,7 +104,7 @@ class Rules:
     def _begin_with_lock(self) -> None:
         self.transactions.begin_with_lock()
 
-    # These are the same for both.
+    # These are the same for both rule sets.
 
     @property
     def commits_each_write(self) -> bool:
@@ -128,5 +128,5 @@ class Rules:
             self.transactions.commit()
 
 
-def _asks_for_lock(begin: str) -> bool:
-    return any(token.is_word("IMMEDIATE", "EXCLUSIVE") for token in tokens.split(begin))
+def _asks_for_lock(begin_sql: str) -> bool:
+    return any(token.is_word("IMMEDIATE", "EXCLUSIVE") for token in tokens.split(begin_sql))

@@ -1,4 +1,4 @@
-"""Takes a program's statement from its text to its result: prepares it, binds its values, and chooses where it runs."""
+"""Executes a program's statement: prepares it, binds its values, and chooses where it runs."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from dbaccessor.sql.values import Value
 
 
 class Caller(Protocol):
-    """What `executemany` uses of its connection. The runner does not keep that, so a dropped one ends at once."""
+    """The part of a connection that `executemany` uses. The runner keeps no reference, so it can be freed promptly."""
 
     def transaction(self) -> contextlib.AbstractContextManager[object]: ...
     def _run(self, sql: str, parameters: Parameters) -> tuple[Result, bool]: ...
@@ -30,9 +30,9 @@ class Caller(Protocol):
 
 
 class Runner:
-    """Runs the statements of one connection by its rules. Not thread-safe.
+    """Runs one connection's statements according to its rules. Not thread-safe.
 
-    It raises the errors of `dbaccessor.errors`, which the connection translates, and exceptions of PEP 249.
+    It raises PEP 249 exceptions, and the errors of `dbaccessor.errors`, which the connection translates.
     """
 
     _preparer_class = Preparer
@@ -51,7 +51,7 @@ class Runner:
         self._wants_types = bool(detect_types & sqlite3.PARSE_DECLTYPES)
 
     def run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
-        """Return the statement's result, and whether this has a count of rows."""
+        """Return the statement's result, and whether that includes a row count."""
         prepared = self.preparer.prepare(sql)
         if isinstance(prepared, Result):
             return prepared, False
@@ -94,7 +94,7 @@ class Runner:
         with caller.transaction() if plan is Many.TOGETHER else contextlib.nullcontext():
             if plan is Many.ONE_BY_ONE or edits or is_traced or not statement.counts_rows:
                 return sum(caller._run(sql, parameters)[0].rows_affected for parameters in many)
-            # If an error takes all rows back, a program has no use for the rest of its iterator.
+            # If an error rolls back all rows, the program has no use for the rest of its iterator.
             reads_ahead = plan is Many.TOGETHER or batching.can_read_ahead(many)
             return self._run_batches(statement, many, caller, reads_ahead=reads_ahead)
 
@@ -135,7 +135,7 @@ class Runner:
     ) -> int:
         foreign_keys = self._rules.session.foreign_keys
         batch = batching.Batch(statement, self._transactions, caller._check_open, foreign_keys=foreign_keys)
-        outer = self.batch
+        outer_batch = self.batch
         try:
             try:
                 self.batch = batch
@@ -144,10 +144,10 @@ class Runner:
                     if not reads_ahead:
                         batch.flush()
             finally:
-                self.batch = outer
+                self.batch = outer_batch
                 batch.flush()
         except BaseException:
-            self.batch = outer  # The exception may have come within the `finally`.
+            self.batch = outer_batch  # The exception may have been raised inside the `finally`.
             raise
         return batch.rows_affected
 

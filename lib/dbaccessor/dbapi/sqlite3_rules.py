@@ -1,4 +1,4 @@
-"""The transaction rules of the stand-in, in which `isolation_level` and `autocommit` mean what they mean in sqlite3."""
+"""The transaction rules for `like_sqlite3`, where `isolation_level` and `autocommit` behave as in sqlite3."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ _T = TypeVar("_T")
 
 
 class Sqlite3Rules(Rules):
-    """Only a change of rows begins a transaction, or else the program's BEGIN. That takes no lock before a write."""
+    """Only changing rows, or BEGIN, begins a transaction. A plain BEGIN takes no lock until the first write."""
 
     policy = Policy(defers=True, keeps_refused_commit=True, ends_at_or_rollback=True, fails_fast=True)
-    # With `autocommit=False`, a new transaction follows each one. An exception must not skip that, because later writes
-    # would be committed one by one. So it is noted first.
+    # With `autocommit=False`, each transaction is followed by a new one. If an exception skipped that, later writes
+    # would be committed one by one, so this flag is set in advance.
     _must_begin = False
 
     def __init__(self, session: Session) -> None:
@@ -33,7 +33,7 @@ class Sqlite3Rules(Rules):
         super().__init__(session)
 
     def run_call(self, sql: str, run: Callable[[], _T], prepare: Callable[[str], Prepared | Result] | None) -> _T:
-        """Call `run` in the transaction that sqlite3 would begin for `sql`. A script has no `prepare`, and gets none.
+        """Call `run` in the transaction that sqlite3 would begin for `sql`, or in none if there is no `prepare`.
 
         sqlite3 begins it before it binds any value, but only for SQL that compiles.
         """
@@ -90,7 +90,7 @@ class Sqlite3Rules(Rules):
 
     def _begin_with_lock(self) -> None:
         self.transactions.check_writable()
-        if self.session.transaction.is_open:  # SQLite takes the lock before it refuses the second BEGIN.
+        if self.session.transaction.is_open:  # SQLite takes the lock before it rejects the second BEGIN.
             self.transactions.expect_write(True)
             self.transactions.query("SELECT 1")
         super()._begin_with_lock()

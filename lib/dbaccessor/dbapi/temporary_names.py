@@ -1,7 +1,7 @@
 """Protects a permanent table from statements that were meant for a temporary table of the same name.
 
-In SQLite, the temporary table hides the permanent one until the connection closes. Here it ends with its transaction.
-A later `DROP TABLE` or `DELETE`, with which the program tidies up its copy, would then hit the original.
+In SQLite, the temporary table hides the permanent one until the connection closes, but here it lasts only until the end
+of its transaction. A later `DROP TABLE` or `DELETE` that is meant to clean up the copy would then hit the original.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ class TemporaryNames:
                 )
 
     def note_drop(self, statement: Statement) -> None:
-        """Note a DROP that has succeeded."""
+        """Record a successful DROP."""
         schema, name = tokens.target(statement.sql, statement.verb)
         if schema.upper() == "TEMP":
             self._expired.discard(name.upper())
 
     def expire(self, names: frozenset[str]) -> None:
-        """Note the names that were hidden when a transaction was committed."""
+        """Record the names that were hidden when a transaction committed."""
         self._expired |= names

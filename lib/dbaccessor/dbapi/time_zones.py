@@ -1,4 +1,4 @@
-"""Notices that the modifiers 'localtime' and 'utc' would mean another time zone on the leader than in the program."""
+"""Detects when the 'localtime' and 'utc' modifiers would use a different time zone on the leader than locally."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ MISMATCH: Final = (
 _MODIFIERS: Final = ("localtime", "utc")
 _VALID_SECONDS: Final = 10
 _QUARTER_SECONDS: Final = 91 * 86400
-# Only the leader answers a query that calls sqlite_version().
+# Calling sqlite_version() forces the query to run on the leader.
 _OFFSETS: Final = (
     "SELECT strftime('%s', column1, 'unixepoch', 'localtime') - column1 FROM (VALUES (?), (?), (?), (?))"
     " WHERE sqlite_version() NOTNULL"
@@ -33,7 +33,7 @@ _OFFSETS: Final = (
 
 
 class LeaderTimeZone:
-    """The leader's offsets from UTC through the coming year, as one connection has last read them."""
+    """The leader's UTC offsets over the coming year, as last read by one connection."""
 
     def __init__(self, query: Callable[..., Rows]) -> None:
         self._query = query
@@ -41,7 +41,7 @@ class LeaderTimeZone:
         self._read_at = -math.inf
 
     def would_falsify(self, statement: Statement, values: Sequence[Value]) -> bool:
-        """Return whether the leader would compute another time. Raises the errors of a query."""
+        """Return whether the leader would compute a different time. Raises the errors of a query."""
         if not _uses_time_zone(statement, values):
             return False
         if time.monotonic() - self._read_at > _VALID_SECONDS:
@@ -61,7 +61,7 @@ def run_in_own_zone(statement: Statement, values: tuple[Value, ...], local: Loca
 
 
 def _define_nothing(connection: object) -> None:
-    """With any definition, a local read raises its errors itself, instead of leaving the query to the leader."""
+    """Do nothing. A query with any definition raises its own errors instead of falling back to the leader."""
 
 
 def _uses_time_zone(statement: Statement, values: Sequence[Value]) -> bool:
@@ -74,7 +74,7 @@ def _uses_time_zone(statement: Statement, values: Sequence[Value]) -> bool:
 
 @functools.lru_cache(32)
 def _has_modifier(sql: str) -> bool:
-    depth = math.inf  # Of the outermost call of a date function around the token.
+    depth = math.inf  # The depth of the outermost date function call around the token.
     for before, token in itertools.pairwise(tokens.split(sql)):
         if token.depth < depth:
             depth = token.depth if token.depth > before.depth and before.is_word(*DATE_FUNCTIONS) else math.inf

@@ -1,4 +1,4 @@
-"""The callback of `set_trace_callback`."""
+"""Implements `set_trace_callback`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dbaccessor.support import interruptions
 
 
 class Trace:
-    """Shows a program the statements that its connection runs."""
+    """Reports the statements that a connection runs to the program's callback."""
 
     def __init__(self) -> None:
         self.callback: Callable[[str], object] | None = None

@@ -34,7 +34,7 @@ _T = TypeVar("_T")
 
 
 class Session(Protocol):
-    """What a connection runs on. `dbaccessor.client.sync.session.Session` describes the methods."""
+    """The session interface that a connection uses. See `dbaccessor.client.sync.session.Session` for the methods."""
 
     foreign_keys: bool
     lock_seconds: float | None
@@ -76,12 +76,12 @@ class SeriesOfWrites(Protocol):
 
 @dataclass
 class _Record:
-    """What `Transactions` notes about one transaction. Each gets a new record, so nothing has to be reset."""
+    """The state that `Transactions` keeps for one transaction. Each gets a new record, so nothing has to be reset."""
 
     commit_error: errors.DbAccessorError | None = None
-    """Why its commit has failed. A rollback or a later write clears this."""
+    """Why its commit failed. A rollback or a later write clears this."""
     savepoints: list[Statement] = field(default_factory=list)
-    """Its savepoints, but only if the first one has begun the transaction."""
+    """Its savepoints, but only if the first of them began the transaction."""
     sent_pragmas: dict[str, int | str] = field(default_factory=dict)
     has_inserted: bool = False
     has_temporary: bool = False
@@ -93,21 +93,21 @@ class _Record:
 
 
 class Transactions:
-    """The owner of one connection's transaction, with its savepoints, pragmas and counters. Not thread-safe.
+    """Owns one connection's transaction, with its savepoints, pragmas and counters. Not thread-safe.
 
-    No other part of the DB-API changes a transaction, and the connection's rules decide when. It raises the errors of
-    `dbaccessor.errors`.
+    No other part of the DB-API changes a transaction, and the connection's rules decide when this class does. It raises
+    the errors of `dbaccessor.errors`.
     """
 
     is_waiting = False
-    """Whether a call of the session has not returned. Its thread may run a signal handler or a finalizer meanwhile."""
+    """Whether a session call is in progress. Its thread may run a signal handler or a finalizer in the meantime."""
 
     def __init__(self, session: Session, policy: Policy) -> None:
         self.settings = pragmas.Settings()
         self.counters = Counters()
         self._session = session
         self._policy = policy
-        self._record = _Record()  # Of the open transaction, or else of the last one.
+        self._record = _Record()  # For the open transaction, or else the last one.
         self._temporary_names = temporary_names.TemporaryNames()
         self._last_ended = session.transaction  # The last one that `note_ended` has seen.
 
@@ -140,13 +140,13 @@ class Transactions:
         self._begin_with(statements.read("SELECT 1"), ())
 
     def lock_at_next_statement(self) -> None:
-        """Let even a query take the write lock in the open transaction. This sends nothing."""
+        """Make the next statement in the open transaction take the write lock, even a query. Sends nothing."""
         self._session.transaction.stop_deferring()
 
     def expect_write(self, is_expected: bool) -> None:
         """While a write is expected, even a query takes the write lock in a deferred transaction.
 
-        Under `query_only` the write will be refused, so a query that prepares it must not keep other writers waiting.
+        Under `query_only` the write will be rejected, so a query that prepares it must not keep other writers waiting.
         """
         self._session.transaction.expect_write(is_expected and not self.settings.values["query_only"])
 
@@ -155,10 +155,10 @@ class Transactions:
         self._record.committed_names = self._record.hidden_names
 
     def commit(self) -> None:
-        """End the transaction. If that fails, each further commit fails too, until a rollback or new work.
+        """Commit the transaction. If that fails, later commits fail too, until a rollback or new work.
 
-        SQLite keeps a transaction open after a busy COMMIT, so programs call `commit` again. Here it has ended, and a
-        commit of nothing would tell them that their rows are stored.
+        SQLite keeps a transaction open after a busy COMMIT, so programs call `commit` again. Here the transaction has
+        ended, and a successful empty commit would suggest that their rows were stored.
         """
         transaction = self._session.transaction
         if not transaction.is_open:
@@ -179,9 +179,9 @@ class Transactions:
 
     def check_last_commit(self) -> None:
         """Raise the error of a failed commit again, unless the program has moved on from it."""
-        if (failed := self._record.commit_error) is not None:
-            message = f"the last commit failed and ended its transaction, so call rollback(): {failed}"
-            raise type(failed)(message, code=failed.code)
+        if (commit_error := self._record.commit_error) is not None:
+            message = f"the last commit failed and ended its transaction, so call rollback(): {commit_error}"
+            raise type(commit_error)(message, code=commit_error.code)
 
     def roll_back(self) -> None:
         self.wait_for(self._session.roll_back)
@@ -198,11 +198,11 @@ class Transactions:
         self._session.spoil()
 
     def accept_failed_commit(self) -> None:
-        """Note that the program has moved on from a failed commit, so that its next commit is about later work."""
+        """Record that the program has moved on from a failed commit, so that its next commit applies to later work."""
         self._record.commit_error = None
 
     def note_ended(self) -> None:
-        """Apply the end of a transaction to the connection. Each call repeats this, as an exception may skip it."""
+        """Update the connection after a transaction ends. Runs on every call, because an exception may skip it."""
         transaction = self._session.transaction
         if not transaction.is_open and transaction is not self._last_ended:
             self.settings.end_transaction()
@@ -210,7 +210,7 @@ class Transactions:
             self._last_ended = transaction
 
     def wait_for(self, request: Callable[..., _T], *arguments: object) -> _T:
-        """Call a method of the session that sends something."""
+        """Call a session method that sends a request, with `is_waiting` set."""
         try:
             try:
                 self.is_waiting = True
@@ -218,7 +218,7 @@ class Transactions:
             finally:
                 self.is_waiting = False
         except BaseException:
-            self.is_waiting = False  # The exception may have come within the `finally`.
+            self.is_waiting = False  # The exception may have been raised inside the `finally`.
             raise
 
     def check_writable(self) -> None:
@@ -226,7 +226,7 @@ class Transactions:
             raise errors.Refused(_QUERY_ONLY, code=_READONLY)
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        """Run a statement in the open transaction, or else by itself."""
+        """Run a statement in the open transaction, or on its own if there is none."""
         transaction = self._session.transaction
         statement = statement.with_rowid if statement.is_upsert else statement
         if statement.kind is Kind.WRITE:
@@ -243,7 +243,7 @@ class Transactions:
         return result
 
     def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> list[Result]:
-        """Repeat the write of the last `run` for each row. Return the results of the first rows, which have run."""
+        """Repeat the last `run` write for each row. Return the results of the leading rows that were run."""
         if not isinstance(self._session, SeriesOfWrites):
             return []
         statement = statement.with_rowid if statement.is_upsert else statement
@@ -260,7 +260,7 @@ class Transactions:
         return self.run(dataclasses.replace(statements.read(sql), uses_schema=False), values).returned
 
     def update_pragmas(self) -> None:
-        """Send the changed settings at once, if the open transaction has got any."""
+        """Send changed settings immediately, if the open transaction has already been sent any."""
         if self.is_open and self._record.sent_pragmas:
             self._send_pragmas()
 
@@ -274,7 +274,7 @@ class Transactions:
             self._protect_children(statements.dropped_table(statement.sql))
 
     def _send_pragmas(self) -> None:
-        """Give the open transaction the settings that it lacks."""
+        """Send the open transaction any settings that it does not have yet."""
         sent = self._record.sent_pragmas
         for name, value in self.settings.unsent(sent).items():
             pragma = statements.read(f"PRAGMA {name} = {('OFF', 'ON', 'FAST')[int(value)]}")
@@ -326,7 +326,7 @@ class Transactions:
         remaining = savepoints_after(self._record.savepoints if transaction.is_open else [], statement)
         if not transaction.is_open:
             return self._begin_with(statement, ())
-        if not remaining and self._policy.keeps_refused_commit:  # The savepoint must still exist after a refusal.
+        if not remaining and self._policy.keeps_refused_commit:  # The savepoint must survive a rejected commit.
             self.commit()
             return Result(None, 0)
         try:
@@ -342,7 +342,7 @@ class Transactions:
         return result
 
     def _protect_children(self, table: str | None) -> None:
-        """Refuse a DROP TABLE that would cascade. Migration tools drop a table in order to rebuild it."""
+        """Reject a DROP TABLE that would cascade. Migration tools drop a table in order to rebuild it."""
         for (child,) in self.query(_CHANGED_BY_DROP, table):
             if self.query(f"SELECT 1 FROM {tokens.quoted(child)} LIMIT 1"):
                 raise errors.Refused(

@@ -1,7 +1,7 @@
-"""The connection and the cursor of the option `like_sqlite3`, on which `dbaccessor.sqlite3` builds.
+"""The connection and cursor for the `like_sqlite3` option, on which `dbaccessor.sqlite3` is built.
 
-They override only what `dbaccessor.dbapi` does in another way than sqlite3. docs/reference/sqlite-differences.md lists
-what still differs.
+They override only the behaviour in which `dbaccessor.dbapi` differs from sqlite3. docs/reference/sqlite-differences.md
+lists the remaining differences.
 """
 
 from dbaccessor.dbapi.stand_in.connection import Connection

@@ -1,4 +1,4 @@
-"""Binds a statement's values by the rules of sqlite3, with its errors."""
+"""Binds a statement's parameters with the same rules and errors as sqlite3."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def bind(statement: Statement, given: Any) -> tuple[Value, ...]:
     names = statement.parameters
     if isinstance(given, dict):
         arguments = [
-            _look_up(given, name or _numbered(statement, number), number) for number, name in enumerate(names, 1)
+            _look_up(given, name or _numbered_name(statement, number), number) for number, name in enumerate(names, 1)
         ]
     else:
         _check_sequence(names, given)
@@ -32,13 +32,13 @@ def bind(statement: Statement, given: Any) -> tuple[Value, ...]:
     return values
 
 
-def _check_sequence(names: Sequence[str | None], given: Any) -> None:
-    if not hasattr(given, "__getitem__"):
+def _check_sequence(names: Sequence[str | None], parameters: Any) -> None:
+    if not hasattr(parameters, "__getitem__"):
         raise ProgrammingError("parameters are of unsupported type")
-    if len(given) != len(names):
+    if len(parameters) != len(names):
         raise ProgrammingError(
             f"Incorrect number of bindings supplied. The current statement uses {len(names)}, and there are"
-            f" {len(given)} supplied."
+            f" {len(parameters)} supplied."
         )
     if _NAMES_NEED_DICT and (name := next(filter(None, names), None)):
         raise ProgrammingError(
@@ -47,17 +47,17 @@ def _check_sequence(names: Sequence[str | None], given: Any) -> None:
         )
 
 
-def _numbered(statement: Statement, number: int) -> str | None:
+def _numbered_name(statement: Statement, number: int) -> str | None:
     """Return the name of a parameter that is written like ?1. sqlite3 looks that up under the key "1"."""
     name = f"?{number}"
     return name if any((token.kind, token.text) == ("mark", name) for token in tokens.split(statement.sql)) else None
 
 
-def _look_up(given: dict[str, object], name: str | None, number: int) -> object:
+def _look_up(parameters: dict[str, object], name: str | None, number: int) -> object:
     if name is None:
         raise ProgrammingError(f"Binding {number} has no name, but you supplied a dictionary (which has only names).")
     try:
-        return given[name[1:]]
+        return parameters[name[1:]]
     except LookupError as error:
         interruptions.pass_on(error)
         raise ProgrammingError(f"You did not supply a value for binding parameter :{name[1:]}.") from None
@@ -85,14 +85,14 @@ def _convert(argument: object, number: int) -> Value:
     except TypeError as error:
         interruptions.pass_on(error)
         raise ProgrammingError(
-            f"Error binding parameter {number}: type '{_name_in_c(type(value))}' is not supported"
+            f"Error binding parameter {number}: type '{_c_type_name(type(value))}' is not supported"
         ) from None
     if not buffer.c_contiguous:
         raise BufferError("memoryview: underlying buffer is not C-contiguous")
     return bytes(buffer)
 
 
-def _name_in_c(kind: type) -> str:
+def _c_type_name(kind: type) -> str:
     """Return the name that CPython's messages use. It includes the module only for a type from an extension."""
     is_from_extension = kind.__flags__ & 1 << 8 and kind.__module__ != "builtins"  # Py_TPFLAGS_IMMUTABLETYPE
     return f"{kind.__module__}.{kind.__name__}" if is_from_extension else kind.__name__

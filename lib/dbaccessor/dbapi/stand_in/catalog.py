@@ -1,4 +1,4 @@
-"""Shows a program its schema as it has declared it: without our own tables, and with the original column types."""
+"""Presents the schema as the program declared it: without our internal tables, and with the original column types."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _JOIN_WORDS: Final = ("JOIN", "NATURAL", "LEFT", "RIGHT", "FULL", "INNER", "CROS
 
 
 class HiddenTables(Rewrite):
-    """Filters each list of tables that a statement reads."""
+    """Filters our internal tables out of each catalog table that a statement reads."""
 
     triggers = tuple(name.lower() for name in _NAME_COLUMNS)
 
@@ -41,40 +41,46 @@ class HiddenTables(Rewrite):
         return _hide_internal_tables(sql, found)
 
 
-def _hide_internal_tables(sql: str, found: Sequence[Token]) -> Iterator[Edit]:
-    needs_rowid = any(token.text.upper() in _ROWID_NAMES for token in found)
-    padded = [*found, *[Token("end", "", 0, len(sql), len(sql))] * 4]
-    for at, name in enumerate(found):
+def _hide_internal_tables(sql: str, sql_tokens: Sequence[Token]) -> Iterator[Edit]:
+    needs_rowid = any(token.text.upper() in _ROWID_NAMES for token in sql_tokens)
+    padded = [*sql_tokens, *[Token("end", "", 0, len(sql), len(sql))] * 4]
+    for at, name in enumerate(sql_tokens):
         if (column := _NAME_COLUMNS.get(name.text.upper())) is None:
             continue
         first = at - 2 if (padded[at - 2].text.upper(), padded[at - 1].text) == ("MAIN", ".") else at
         last = at + 2 if (padded[at + 1].text, padded[at + 2].text) == ("(", ")") else at
-        if not _is_source(found, first) or padded[last + 1].text in ("(", "."):
+        if not _is_source(sql_tokens, first) or padded[last + 1].text in ("(", "."):
             continue
-        start = found[first].start
-        visible = f"FROM {sql[start : found[last].end]} WHERE {column} NOT IN ({internal_tables.NAMES})"
+        start = sql_tokens[first].start
+        visible = f"FROM {sql[start : sql_tokens[last].end]} WHERE {column} NOT IN ({internal_tables.NAMES})"
         alias = _alias(padded[last + 1], padded[last + 2])
-        if needs_rowid and found[first - 1].is_word("FROM"):
+        if needs_rowid and sql_tokens[first - 1].is_word("FROM"):
             # A subquery has no rowid. This join keeps the table itself, and adds no column to it.
-            end = (alias or found[last]).end
+            end = (alias or sql_tokens[last]).end
             yield Edit(end, end, f" CROSS JOIN (SELECT DISTINCT {column} {visible}) USING ({column})")
             table = alias or name
-            yield from _qualify_rowids(found, sql[table.start : table.end])
+            yield from _qualify_rowids(sql_tokens, sql[table.start : table.end])
         else:
-            yield Edit(start, found[last].end, f"(SELECT * {visible})" + ("" if alias else f" AS {name.text}"))
+            yield Edit(start, sql_tokens[last].end, f"(SELECT * {visible})" + ("" if alias else f" AS {name.text}"))
 
 
-def _qualify_rowids(found: Sequence[Token], table: str) -> Iterator[Edit]:
-    """Name the table of each bare rowid, if the statement has only this one.
+def _qualify_rowids(sql_tokens: Sequence[Token], table: str) -> Iterator[Edit]:
+    """Qualify each bare rowid with the table name, if the statement reads only this table.
 
     Debian builds SQLite 3.40 so that a subquery has a rowid too, which makes the bare name ambiguous.
     """
-    sources = [at for at in range(len(found)) if _is_source(found, at)]
-    if len(sources) != 1 or not found[0].is_word("SELECT") or sum(token.is_word("SELECT") for token in found) != 1:
+    sources = [at for at in range(len(sql_tokens)) if _is_source(sql_tokens, at)]
+    if (
+        len(sources) != 1
+        or not sql_tokens[0].is_word("SELECT")
+        or sum(token.is_word("SELECT") for token in sql_tokens) != 1
+    ):
         return
-    if any(token.text.upper() in _ROWID_NAMES and before.is_word("AS") for before, token in itertools.pairwise(found)):
+    if any(
+        token.text.upper() in _ROWID_NAMES and before.is_word("AS") for before, token in itertools.pairwise(sql_tokens)
+    ):
         return  # The name may mean this alias.
-    for before, token in itertools.pairwise(found):
+    for before, token in itertools.pairwise(sql_tokens):
         follows_operator = before.is_word("SELECT", "WHERE", "BY", "AND", "OR") or before.text in ("(", ",")
         if token.is_word(*_ROWID_NAMES) and follows_operator:
             yield Edit(token.start, token.start, f"/*rowid*/{table}.")
@@ -82,11 +88,12 @@ def _qualify_rowids(found: Sequence[Token], table: str) -> Iterator[Edit]:
 
 def shows_types(sql: str) -> bool:
     """Return whether the statement reads column types from the schema. A program's table may have a similar name."""
-    found = tokens.split(sql) if _MENTION.search(sql) else []
-    if found and found[0].is_word("PRAGMA"):
+    sql_tokens = tokens.split(sql) if _MENTION.search(sql) else []
+    if sql_tokens and sql_tokens[0].is_word("PRAGMA"):
         return True
     return any(
-        token.text.upper() in _WITH_TYPES and _is_source(found, _start(found, at)) for at, token in enumerate(found)
+        token.text.upper() in _WITH_TYPES and _is_source(sql_tokens, _name_start(sql_tokens, at))
+        for at, token in enumerate(sql_tokens)
     )
 
 
@@ -103,26 +110,26 @@ def _as_declared(value: object) -> object:
         return column_types.as_declared(value)
     try:
         return column_types.undo(value, tokens.split(value))
-    except errors.Refused:  # The query has cut the definition, or joined several.
+    except errors.Refused:  # The query has truncated the definition, or concatenated several.
         return value
 
 
-def _start(found: Sequence[Token], at: int) -> int:
-    """Return where the name at this position begins, with its schema."""
-    return at - 2 if at >= 2 and found[at - 1].text == "." else at
+def _name_start(sql_tokens: Sequence[Token], at: int) -> int:
+    """Return the index at which this name begins, including any schema prefix."""
+    return at - 2 if at >= 2 and sql_tokens[at - 1].text == "." else at
 
 
-def _is_source(found: Sequence[Token], at: int) -> bool:
+def _is_source(sql_tokens: Sequence[Token], at: int) -> bool:
     """Return whether the name at this position is a table that a FROM clause reads."""
-    if at < 2 or not (found[at - 1].is_word("FROM", "JOIN") or found[at - 1].text == ","):
+    if at < 2 or not (sql_tokens[at - 1].is_word("FROM", "JOIN") or sql_tokens[at - 1].text == ","):
         return False
-    depth = found[at].depth
+    depth = sql_tokens[at].depth
     for earlier in reversed(range(at)):
-        token = found[earlier]
+        token = sql_tokens[earlier]
         if token.depth < depth:
             break
         if token.depth == depth and token.is_word(*_CLAUSES):
-            return token.text == "FROM" and not found[earlier - 1].is_word("DELETE", "DISTINCT")
+            return token.text == "FROM" and not sql_tokens[earlier - 1].is_word("DELETE", "DISTINCT")
     return False
 
 

@@ -1,4 +1,4 @@
-"""The connection of the stand-in, which is also an instance of `sqlite3.Connection`."""
+"""The drop-in connection class, which is also a subclass of `sqlite3.Connection`."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ from dbaccessor.dbapi.transactions import Session
 
 
 class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[misc]
-    """A connection to a replicated database that behaves like one of sqlite3.
+    """A connection to a replicated database that behaves like a sqlite3 connection.
 
-    The part that is written in C is closed from the start. So its methods raise an error, and cannot open any file.
+    The underlying C connection is closed from the start, so its methods raise an error and cannot open any file.
     """
 
     Warning = sqlite3.Warning  # type: ignore[assignment]
@@ -67,20 +67,20 @@ class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[mis
         return lines
 
     def _read_rowid(self, rowid: LastRowid) -> int:
-        """Any thread may call this, as any thread may read sqlite3's `lastrowid`."""
+        """Return the value of `lastrowid`. As in sqlite3, any thread may read it."""
         if rowid.tables_with_zero:
             with contextlib.suppress(exceptions.Error, errors.DbAccessorError):
                 self._check_open(any_thread=True)
                 with self._lock:
                     if not self._transactions.is_waiting:
                         return rowid.read(self._transactions.query_aside) or 0
-        return rowid.nonzero.last_insert_id or 0  # Without an answer, a row 0 is the less likely case.
+        return rowid.nonzero.last_insert_id or 0  # If we cannot check, a real rowid of 0 is the less likely case.
 
     def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
-        """Let sqlite3 judge the definition, so that a bad one fails now, and not in a query."""
+        """Let sqlite3 validate the definition, so that an invalid one fails now instead of in a query."""
         self._check_open()
-        with contextlib.closing(sqlite3.Connection(":memory:")) as judge:
-            getattr(judge, method)(name, *count, implementation, **options)
+        with contextlib.closing(sqlite3.Connection(":memory:")) as validator:
+            getattr(validator, method)(name, *count, implementation, **options)
         super()._define(method, name, implementation, *count, **options)
 
     def _check_thread(self) -> None:

@@ -1,4 +1,4 @@
-"""The cursor of the stand-in, which is also an instance of `sqlite3.Cursor`."""
+"""The drop-in cursor class, which is also a subclass of `sqlite3.Cursor`."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ _EMPTY = re.compile(r"(?:[\s;]|--[^\n]*|/\*.*?\*/)*+", re.DOTALL)
 
 
 class EmptyDatabase(sqlite3.Connection):
-    """The connection behind the part of a `Cursor` that is written in C. It has no tables, and refuses writes.
+    """The connection behind a `Cursor`'s C base class. It has no tables, and rejects writes.
 
-    `sqlite3.Row(cursor, values)` takes the names of the columns from that part, and crashes if it is not initialized.
+    `sqlite3.Row(cursor, values)` reads the column names from the C cursor, and crashes if that is uninitialized.
     """
 
     def __init__(self) -> None:
@@ -28,11 +28,11 @@ class EmptyDatabase(sqlite3.Connection):
         self.execute("PRAGMA query_only = ON")
 
     def __del__(self) -> None:
-        """Give no ResourceWarning. sqlite3 closes the database anyway."""
+        """Suppress the ResourceWarning. sqlite3 closes the database anyway."""
 
 
 class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
-    """A cursor with the attributes that sqlite3's would have."""
+    """A cursor with the same attributes as sqlite3's."""
 
     # These hide the read-only attributes of the C type.
     description = None
@@ -47,7 +47,8 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
         if not getattr(connection, "like_sqlite3", False):
             raise TypeError(f"this cursor requires a dbaccessor.sqlite3 connection, not {type(connection).__name__}")
         if type(self) is Cursor:
-            connection._empty_database.cursor(self._initialize_c_part)  # Only `cursor` forgets cursors that are gone.
+            # Only `cursor` prunes references to dead cursors.
+            connection._empty_database.cursor(self._initialize_c_part)
         else:
             self._closed_database = EmptyDatabase()
             self._initialize_c_part(self._closed_database)

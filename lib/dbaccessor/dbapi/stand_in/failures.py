@@ -1,4 +1,4 @@
-"""The errors of the stand-in. They have the texts and class names of sqlite3's, because programs compare both."""
+"""Errors for `like_sqlite3`. They use sqlite3's messages and class names, because programs compare both."""
 
 from __future__ import annotations
 
@@ -36,20 +36,20 @@ _RENAMED: Final[dict[type, type[exceptions.DatabaseError]]] = {
 
 
 def translate(error: errors.DbAccessorError) -> exceptions.DatabaseError:
-    """Return the error with only SQLite's own text. Raise it from `error`, which keeps our details and remedies."""
-    detailed = exceptions.translate(error)
-    text = str(detailed)
+    """Return the error with only SQLite's own message. Raise it from `error`, which keeps our details and advice."""
+    detailed_error = exceptions.translate(error)
+    text = str(detailed_error)
     if error.code & 0xFF in _TEXTS and not isinstance(error, errors.Indefinite):
         text = _TEXTS[error.code & 0xFF]
     elif isinstance(error, errors.Refused):
         text = text.rsplit(f" (code {error.code})", 1)[0]
-    translated = _RENAMED.get(type(detailed), type(detailed))(text)
-    vars(translated).update(vars(detailed))
+    translated = _RENAMED.get(type(detailed_error), type(detailed_error))(text)
+    vars(translated).update(vars(detailed_error))
     return translated
 
 
 def of_refused_statement(sql: str, refusal: errors.Refused) -> exceptions.DatabaseError:
-    """Return sqlite3's error if it would refuse the statement too, and otherwise NotSupportedError."""
+    """Return sqlite3's error if it would also reject the statement, and otherwise NotSupportedError."""
     if "\0" in sql:
         return exceptions.ProgrammingError("the query contains a null character")
     sql.encode()  # sqlite3 raises UnicodeEncodeError for a surrogate.
@@ -64,12 +64,12 @@ def of_refused_statement(sql: str, refusal: errors.Refused) -> exceptions.Databa
 @functools.lru_cache(16)
 def syntax_problem(sql: str) -> str | None:
     """Return the syntax error that this process's SQLite finds in a statement that the leader never sees."""
-    # SQLite runs a pragma while it compiles it, and a long statement may have been refused for its depth.
+    # SQLite runs a pragma while it compiles it, and a long statement may have been rejected for its depth.
     if len(sql) > 2000 or re.search("pragma|explain", sql, re.IGNORECASE):
         return None
-    with contextlib.closing(sqlite3.connect(":memory:")) as local:
+    with contextlib.closing(sqlite3.connect(":memory:")) as connection:
         try:
-            local.execute(f"EXPLAIN {sql}")
+            connection.execute(f"EXPLAIN {sql}")
         except sqlite3.Error as error:
             return str(error) if _SYNTAX_ERROR.fullmatch(str(error)) else None
     return None

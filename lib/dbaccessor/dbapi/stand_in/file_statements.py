@@ -1,4 +1,4 @@
-"""Answers VACUUM and the pragmas about the database's file, which a replicated database does not have."""
+"""Handles VACUUM and the pragmas that describe the database file, which a replicated database does not have."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ _LEADING_SEMICOLONS: Final = re.compile(r"(\s*+;)+")
 
 
 class Preparer(preparation.Preparer):
-    """Also hides our own tables, and refuses a statement with the error of sqlite3."""
+    """A preparer that also hides our internal tables, and rejects statements with sqlite3's errors."""
 
     def prepare(self, sql: str) -> Prepared | Result:
         try:

@@ -8,7 +8,7 @@ from typing import Any
 
 
 def rebased(factory: Callable[..., Any], base: type, stand_in: type) -> Callable[..., Any]:
-    """For a subclass of `base`, return one in which `super()` is `stand_in`. Return any other factory unchanged."""
+    """For a subclass of `base`, return one whose `super()` is `stand_in`. Return any other factory unchanged."""
     if not isinstance(factory, type) or issubclass(factory, stand_in) or not issubclass(factory, base):
         return factory
     return stand_in if issubclass(stand_in, factory) else _combined(factory, stand_in)  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""A statement that asks too much of a member fails by itself, and says why."""
+"""A statement that exceeds a member's limits fails on its own, and reports why."""
 
 import os
 

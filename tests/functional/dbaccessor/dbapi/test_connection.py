@@ -89,7 +89,7 @@ def test_after_sqlite_has_rolled_back_nothing_runs_until_rollback(db):
     assert names(db) == []
 
 
-def test_a_pragma_does_not_pass_to_the_next_user_of_a_link(db, other, monkeypatch):
+def test_pragma_does_not_leak_to_the_next_user_of_a_connection(db, other, monkeypatch):
     monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
     note = "INSERT INTO t (name) SELECT ? || secure_delete FROM pragma_secure_delete"
     db.execute("PRAGMA secure_delete = ON")
@@ -102,7 +102,7 @@ def test_a_pragma_does_not_pass_to_the_next_user_of_a_link(db, other, monkeypatc
 
 
 @pytest.mark.parametrize("has_room", [True, False])
-def test_a_large_result_waits_in_a_file_if_there_is_room(db, monkeypatch, has_room):
+def test_large_result_is_spooled_to_a_file_if_there_is_room(db, monkeypatch, has_room):
     monkeypatch.setattr(large_result, "MEMORY_BYTES", 100_000)
     monkeypatch.setattr(large_result, "_MIN_FREE_BYTES", 0 if has_room else 1 << 60)
     query = (
@@ -173,7 +173,7 @@ def test_a_transaction_block_decorates_a_function_and_works_in_an_exit_stack(db,
 
 
 def test_threads_get_the_write_lock_in_the_order_in_which_they_ask(db, empty):
-    """Each one asks again at once after its commit."""
+    """Each thread requests the lock again immediately after its commit."""
     queue = db._session._client.lock_queues["main"]
     count, rounds, order = 4, 3, []
 
@@ -307,7 +307,7 @@ def test_dropping_a_parent_never_deletes_child_rows(db):
     assert db.execute("SELECT * FROM child").fetchall() == [(1,)]
 
 
-def test_a_dump_of_sqlite3_goes_in_unchanged(db):
+def test_sqlite3_dump_loads_unchanged(db):
     with contextlib.closing(sqlite3.connect(":memory:")) as local:
         local.executescript(
             "CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT, done BOOLEAN, at DATETIME);"
@@ -357,7 +357,7 @@ def test_a_client_on_a_members_machine_needs_only_the_directory(db, alone):
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
-def test_a_forked_child_connects_anew_and_leaves_its_parents_transaction_alone(db, other, empty):
+def test_forked_child_reconnects_and_leaves_its_parents_transaction_alone(db, other, empty):
     db.execute(INSERT, ("parent",))
 
     if not (child := os.fork()):
@@ -435,7 +435,7 @@ def test_a_program_catches_the_exceptions_of_sqlite3(db):
     assert caught.value.sqlite_errorname == "SQLITE_ERROR"
 
 
-def test_text_that_is_not_utf8_arrives_whole_also_as_a_watched_key(empty):
+def test_invalid_utf8_text_arrives_intact_even_as_a_watched_key(empty):
     async def story():
         async with await dbaccessor.connect_async(**empty) as database:
             await database.execute("CREATE TABLE w (k TEXT PRIMARY KEY)")

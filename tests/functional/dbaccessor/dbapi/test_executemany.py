@@ -1,4 +1,4 @@
-"""`executemany` needs no round trip for each row, and stores what one statement after the other would store."""
+"""`executemany` needs no round trip per row, and stores the same data as running each statement in turn."""
 
 import asyncio
 import contextlib
@@ -118,7 +118,7 @@ def test_no_row_of_a_series_is_stored_after_a_trigger_has_ended_the_transaction(
     assert connect().execute(CHANGED).scalar() == 0
 
 
-def test_a_row_behind_a_failing_one_cannot_end_the_transaction(connect):
+def test_row_after_a_failing_one_cannot_end_the_transaction(connect):
     db = connect()
     db.executescript(ROLL_BACK_AT_ZERO)
 

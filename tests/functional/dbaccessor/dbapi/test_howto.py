@@ -1,4 +1,4 @@
-"""The programs of docs/how-to/use-from-python.md and django.md run as they stand there."""
+"""The programs in docs/how-to/use-from-python.md and django.md run exactly as written."""
 
 import contextlib
 import os
@@ -93,7 +93,7 @@ def test_three_members_start_together_and_stop_quietly_at_exit(start):
     ["-ksync", pytest.param("--preload", marks=pytest.mark.long), pytest.param("-kgevent", marks=pytest.mark.long)],
 )
 @pytest.mark.long
-def test_django_runs_under_gunicorn_with_manage_py_beside_it_and_one_member_outlives_its_workers(start, tmp_path, how):
+def test_django_runs_under_gunicorn_alongside_manage_py_and_one_member_outlives_its_workers(start, tmp_path, how):
     with (tmp_path / "settings.py").open("a") as settings:
         settings.write(SETTINGS)
     (tmp_path / "urls.py").write_text(URLS)

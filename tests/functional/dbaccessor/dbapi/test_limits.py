@@ -1,4 +1,4 @@
-"""Each limit of SQL in docs/reference/limits.md holds on a real member at its value, and is refused just above it.
+"""Each SQL limit in docs/reference/limits.md holds on a real member, and anything just above it is rejected.
 
 The numbers are written out, so that a changed constant cannot leave the manual behind.
 """
@@ -26,7 +26,7 @@ NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 
 
 @pytest.fixture
 def member(tmp_path_factory, _members):
-    """The arguments for an empty database. A member that a test has ended is replaced for the next test."""
+    """The arguments for an empty database. If a test stops the member, it is replaced for the next test."""
     if not _members:
         _members.append(Members(tmp_path_factory.mktemp("limits"), count=1, block=81))
         _members[0].form()
@@ -308,7 +308,7 @@ def test_one_transaction_and_eight_reads_run_and_256_of_each_wait(play):
 
 @pytest.mark.long
 def test_256_calls_of_execute_wait_behind_those_that_are_sent(play):
-    """Between one and eight are on their way when the queue fills, and one more waits at its head."""
+    """Between one and eight are in flight when the queue fills, and one more waits at its head."""
 
     async def story(db):
         calls = (db.execute("DELETE FROM t", deadline_seconds=60) for _ in range(8 + 1 + 256 + 1))

@@ -1,4 +1,4 @@
-"""The library's tutorial, its page on transactions, and the examples of its reference run as they stand."""
+"""The library's tutorial, its transactions page, and its reference examples run exactly as written."""
 
 import ast
 import asyncio

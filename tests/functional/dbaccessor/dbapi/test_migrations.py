@@ -25,7 +25,7 @@ def db(empty):
 
 
 def shape(db, columns):
-    """Make the table `t` anew. Each value is the name of its column."""
+    """Recreate table `t`. Each value is the name of its column."""
     values = ", ".join(f"'{name}' AS {name}" for name in columns)
     db.executescript(f"BEGIN; DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT {values}; COMMIT")
 

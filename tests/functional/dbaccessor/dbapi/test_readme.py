@@ -1,4 +1,4 @@
-"""The README's Python program runs as it stands."""
+"""The README's Python program runs exactly as written."""
 
 import contextlib
 import os

@@ -1,4 +1,4 @@
-"""Beside a replica, a query calls the program's `regexp`. The member's stands in where that cannot run."""
+"""With a replica, a query calls the program's `regexp`. Where that cannot run, the member's is used instead."""
 
 import contextlib
 import os
@@ -30,7 +30,7 @@ FIND = "SELECT text FROM word WHERE text REGEXP ? ORDER BY rowid"
 
 
 def with_joker(pattern, text):
-    """Differs from the member's only for a text that no sample has. It fails for NULL and for numbers."""
+    """Differs from the member's only for a string that no sample contains. It fails for NULL and for numbers."""
     assert pattern != "forbidden"
     return text == "joker" or re.search(pattern, text) is not None
 
@@ -72,7 +72,7 @@ def test_a_query_calls_the_programs_own_function(db):
         db.execute("SELECT missing REGEXP 'a'")
 
 
-def test_a_function_is_sampled_only_when_the_members_must_stand_in(three):
+def test_function_is_sampled_only_when_the_builtin_must_replace_it(three):
     def recording(pattern, text):
         seen.append(text)
         return re.search(pattern, text) is not None
@@ -119,7 +119,7 @@ def test_an_unsampled_function_that_differs_is_never_replaced(three, monkeypatch
             find(db, "^t")
 
 
-def test_the_members_stands_in_for_writes_and_on_the_leader_and_the_log_says_so_once(db, caplog):
+def test_builtin_regexp_is_used_for_writes_and_on_the_leader_and_logged_once(db, caplog):
     with db.transaction():
         find(db, "^t")
         assert "replaces yours" not in caplog.text
@@ -141,7 +141,7 @@ def test_a_query_waits_only_once_for_a_replica_that_does_not_answer(db, monkeypa
     assert len([definitions for definitions in attempts if definitions]) == 1
 
 
-def test_a_transaction_is_replayed_only_if_the_members_gives_the_same_rows(db):
+def test_transaction_is_replayed_only_if_the_builtin_regexp_gives_the_same_rows(db):
     def lose_connection_after(pattern):
         with db.transaction():
             db.execute("DELETE FROM word WHERE 0")

@@ -1,4 +1,4 @@
-"""What a watch, an export and SQLAlchemy show: all of a user's tables and texts, and none of our tables."""
+"""A watch, an export and SQLAlchemy show all of a user's tables and text, and none of our internal tables."""
 
 import asyncio
 import contextlib

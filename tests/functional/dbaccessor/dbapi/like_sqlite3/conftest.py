@@ -24,7 +24,7 @@ def db(connect):
 
 @pytest.fixture
 def same(connect):
-    """Run a story here and on sqlite3, and compare what it yields."""
+    """Run a scenario on our connection and on sqlite3, and compare the results."""
 
     def compare(story, **options):
         with contextlib.closing(sqlite3.connect(":memory:", **options)) as local:

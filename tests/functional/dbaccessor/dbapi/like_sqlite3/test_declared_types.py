@@ -1,4 +1,4 @@
-"""PARSE_DECLTYPES converts the same columns as in sqlite3, at no cost, and also beside a function in Python."""
+"""PARSE_DECLTYPES converts the same columns as in sqlite3, at no extra cost, even if a query calls Python."""
 
 import contextlib
 import decimal

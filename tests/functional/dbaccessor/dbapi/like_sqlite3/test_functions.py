@@ -99,7 +99,7 @@ def test_a_keyword_or_an_operator_that_calls_a_function_in_python_is_refused(db,
     db.execute(f"INSERT INTO t (name) VALUES ({other})")
 
 
-def test_a_regexp_with_other_answers_cannot_replace_the_one_in_the_schema(db):
+def test_regexp_with_different_results_cannot_replace_the_one_in_the_schema(db):
     db.execute("CREATE TABLE phone (number CHECK (number REGEXP '^[0-9]+$'))")
     db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
 
@@ -107,7 +107,7 @@ def test_a_regexp_with_other_answers_cannot_replace_the_one_in_the_schema(db):
         db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text.replace("-", ""))))
 
 
-def test_a_regexp_that_is_false_for_null_can_be_defined_beside_a_check(db):
+def test_regexp_that_is_false_for_null_can_be_defined_despite_a_check_constraint(db):
     db.execute("CREATE TABLE phone (number CHECK (number REGEXP '^[0-9]+$'))")
 
     db.create_function("regexp", 2, lambda pattern, text: text is not None and bool(re.search(pattern, text)))
@@ -153,7 +153,7 @@ def test_a_regexp_that_only_resembles_search_is_not_replaced(db, regexp):
 
 @pytest.fixture
 def peewee():
-    """Functions with the names and the answers of peewee's."""
+    """Functions with the same names and results as peewee's."""
     source = """
         def parse(text):
             is_time = text[2] == ":"
@@ -213,7 +213,7 @@ def test_a_collation_that_a_column_has_cannot_be_replaced(connect):
         db.create_collation("binary", lambda a, b: 0)
 
 
-def test_the_stand_in_cannot_replace_a_function_that_the_schema_calls(connect):
+def test_like_sqlite3_cannot_replace_a_function_that_the_schema_calls(connect):
     db = connect(like_sqlite3=True)
     db.execute("CREATE TABLE person (name, folded AS (lower(name)))")
 

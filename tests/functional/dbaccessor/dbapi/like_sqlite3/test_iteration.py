@@ -1,4 +1,4 @@
-"""A long iteration calls no Python for each row, and still notices everything that happens between two rows."""
+"""A long iteration makes no Python call per row, but still notices any change between two rows."""
 
 import contextlib
 import gc
@@ -64,7 +64,7 @@ EVENTS = {
 
 @pytest.mark.parametrize("event", EVENTS)
 @pytest.mark.parametrize("check_same_thread", [False, True])
-def test_an_iteration_goes_on_as_in_sqlite3(same, event, check_same_thread):
+def test_iteration_continues_as_in_sqlite3(same, event, check_same_thread):
     def story(db):
         cursor = begun(db)
         take = cursor.__next__
@@ -88,7 +88,7 @@ def test_an_iteration_follows_named_rows(connect):
     assert type(next(cursor)) is tuple
 
 
-def test_a_cursor_that_is_dropped_within_an_iteration_is_freed_at_once(connect):
+def test_cursor_dropped_during_iteration_is_freed_immediately(connect):
     gc.disable()
     try:
         reference = weakref.ref(begun(connect()))
@@ -106,7 +106,7 @@ def test_a_subclass_sees_each_row(connect):
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
-def test_a_forked_process_cannot_go_on_with_an_iteration(connect):
+def test_forked_process_cannot_continue_an_iteration(connect):
     cursor = begun(connect())
 
     if (child := os.fork()) == 0:

@@ -1,4 +1,4 @@
-"""Adapters, functions, timeouts and pragmas, and the errors for what cannot work."""
+"""Adapters, functions, timeouts and pragmas, and the errors for unsupported features."""
 
 import datetime
 import enum
@@ -65,7 +65,7 @@ def test_function_in_python_is_reported_once_when_it_is_defined(db, connect, cap
     assert re.match("seldom_used is defined in Python.* will raise NotSupportedError", warning)
 
 
-def test_what_cannot_work_says_why(db, connect):
+def test_unsupported_features_explain_why(db, connect):
     db.create_function("lower", 1, str.casefold)
     db.create_function("regexp", 2, lambda pattern, text: bool(re.match(pattern, text)))
     db.create_collation("nocase", lambda a, b: 0)
@@ -84,7 +84,7 @@ def test_what_cannot_work_says_why(db, connect):
     assert db.execute("SELECT 'ab' REGEXP 'b' AS lower").scalar() == 1
 
 
-def test_the_path_of_a_sqlite_file_leads_to_import(tmp_path):
+def test_sqlite_file_path_error_suggests_import(tmp_path):
     (tmp_path / "old.db").touch()
 
     with pytest.raises(dbapi.ProgrammingError, match="use `dbaccessor import` to load a SQLite file"):

@@ -39,7 +39,7 @@ def test_a_setting_that_commits_each_write_loses_no_row_at_close(db, connect, se
 
 @pytest.fixture
 def interrupt(monkeypatch):
-    """Run `handler` as a signal handler while the next answer of the leader is awaited."""
+    """Run `handler` as a signal handler while waiting for the leader's next response."""
 
     def arrange(handler):
         async def receive(connection, receive=SyncConnection.receive):
@@ -108,7 +108,7 @@ def test_begin_after_ddl_works_as_in_sqlite3(same):
     ("options", "calls", "warns"),
     [({}, [], True), ({}, ["rollback"], True), ({}, ["commit"], False), ({"isolation_level": ""}, [], False)],
 )
-def test_ddl_that_sqlite3_would_have_kept_is_not_lost_in_silence(connect, caplog, end, options, calls, warns):
+def test_ddl_that_sqlite3_would_have_kept_is_not_silently_lost(connect, caplog, end, options, calls, warns):
     (db := connect(**options)).execute(TABLE)
     for call in (*calls, end):
         getattr(db, call)()

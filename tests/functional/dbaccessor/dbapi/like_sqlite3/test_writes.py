@@ -36,7 +36,7 @@ def test_executemany_leaves_the_rows_that_sqlite3_leaves(same, sql):
     same(story, isolation_level="")
 
 
-def test_executemany_takes_no_row_from_an_iterator_behind_one_that_fails(same):
+def test_executemany_consumes_no_iterator_row_after_a_failing_one(same):
     def story(db):
         db.execute(TABLE)
         rows = ((n,) for n in (1, 2, 1, 3, 4, 3, 5, 6))
@@ -109,7 +109,7 @@ def test_a_dump_loads_without_the_samples_of_analyze(db):
     assert db.execute("SELECT stat FROM sqlite_stat1").scalar() == "9 1"
 
 
-def test_a_virtual_table_that_does_not_match_its_storage_is_no_reason_to_repeat(db):
+def test_virtual_table_that_does_not_match_its_storage_is_not_a_retryable_error(db):
     db.executescript("CREATE VIRTUAL TABLE f USING fts5 (a); INSERT INTO f VALUES ('word'); DELETE FROM f_content")
 
     with pytest.raises(dbapi.OperationalError, match="so rebuild it") as raised:
@@ -118,7 +118,7 @@ def test_a_virtual_table_that_does_not_match_its_storage_is_no_reason_to_repeat(
 
 
 @pytest.mark.parametrize("module", ["fts4", "fts5"])
-def test_a_write_in_one_round_trip_counts_its_rows_beside_a_full_text_index(db, monkeypatch, module):
+def test_single_round_trip_write_counts_its_rows_despite_a_full_text_index(db, monkeypatch, module):
     monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
     db.executescript(
         f"CREATE VIRTUAL TABLE words USING {module}(name);"
@@ -159,7 +159,7 @@ def test_last_insert_rowid_outlasts_an_insert_without_rowid(same):
 
 def test_lastrowid_is_never_that_of_another_thread(db):
     class Overtaken(dbapi.Cursor):
-        def _show(self, result):
+        def _set_result(self, result):
             with ThreadPoolExecutor(1) as thread:
                 thread.submit(db.execute, "INSERT INTO t VALUES (9, 'b')").result()
 
