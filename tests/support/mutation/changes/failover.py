@@ -9,13 +9,13 @@ CHANGES = (
         "a replay goes on without comparing the results",
         "dbaccessor.client.core.journal:digest",
         'lambda outcome: b""',
-        f"{_TESTS}::test_a_replay_with_another_result_commits_nothing",
+        f"{_TESTS}::test_replay_with_a_different_result_commits_nothing",
     ),
     Change(
         "a replay changes a rowid that the program has read",
         "dbaccessor.client.core.journal:Entry.accept",
         "lambda self, replayed: digest(replayed) == self.digest",
-        f"{_TESTS}::test_a_replay_with_another_rowid_than_the_program_has_read_commits_nothing",
+        f"{_TESTS}::test_replay_that_changes_a_rowid_the_program_has_read_commits_nothing",
     ),
     Change(
         "a missing mark is believed, though its transaction can still commit",
@@ -24,11 +24,11 @@ CHANGES = (
 async def changed(route, connection, mark, deadline):
     return None
 """,
-        f"{_TESTS}::test_a_request_that_arrives_after_the_question_never_commits",
+        f"{_TESTS}::test_request_that_arrives_after_its_mark_was_resolved_never_commits",
     ),
     Change(
         "a transaction is replayed without asking whether it has committed",
-        "dbaccessor.client.core.marking:_ask",
+        "dbaccessor.client.core.marking:_resolve_once",
         """
 async def changed(route, mark, dialled_as, deadline):
     return None

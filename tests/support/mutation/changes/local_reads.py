@@ -49,7 +49,7 @@ def changed(self, term, last):
         "a local read at a cheaper level misses a write of its own process",
         "dbaccessor.client.last_write:note",
         "lambda: None",
-        "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_the_cheaper_levels_ask_once_and_read_the_writes_of_their_process",
+        "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_relaxed_freshness_asks_the_leader_once_and_reads_own_writes",
     ),
     Change(
         "a local read opens a replica whose write-ahead log was deleted",
@@ -61,7 +61,7 @@ def changed(self, term, last):
         "a local read can change its connection",
         "dbaccessor.client.local_reads.guard:Guard._allows",
         "lambda self, *_: True",
-        f"{_UNIT}/test_replica_connection.py::test_what_writes_attaches_or_describes_the_replica_raises",
+        f"{_UNIT}/test_replica_connection.py::test_statements_that_write_attach_or_describe_the_replica_raise",
     ),
     Change(
         "a local read runs on another build of SQLite than the leader's",

@@ -80,7 +80,7 @@ def changed(self, *, commits):
     sql, values = original(self, commits=commits)
     return sql.replace(f"WHERE {EXPECT_FUNCTION}", f"WHERE 0 AND {EXPECT_FUNCTION}"), values
 """,
-        f"{_REPEATS}::test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica",
+        f"{_REPEATS}::test_leader_rejects_writes_whose_effect_differs_from_the_replica",
     ),
     Change(
         "a transaction moves to the leader without its earlier writes",
@@ -89,7 +89,7 @@ def changed(self, *, commits):
 async def changed(self, connection):
     pass
 """,
-        f"{_REPEATS}::test_an_error_comes_at_its_statement_and_the_transaction_goes_on",
+        f"{_REPEATS}::test_error_is_raised_at_its_statement_and_the_transaction_continues",
     ),
     Change(
         "the replica plans a write with other statistics than the leader",
@@ -119,7 +119,7 @@ def changed(self, deadline):
         "engine/src/digests.c",
         old="return add_word(digest, (uint64_t)sqlite3_value_int64(value));",
         instead="return digest;",
-        test=f"{_REPEATS}::test_the_leader_refuses_writes_that_change_other_values_than_on_the_replica",
+        test=f"{_REPEATS}::test_leader_rejects_writes_whose_effect_differs_from_the_replica",
     ),
     Change(
         "an overlay keeps the pages of its last transaction",

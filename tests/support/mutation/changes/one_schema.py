@@ -50,7 +50,7 @@ def changed(connection, before, call, after, *more):
         "a replica that another program has overwritten is served",
         "dbaccessor.member.replica.wal_file:WalFile.check_unchanged",
         "lambda self: None",
-        "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_an_overwritten_replica_answers_no_query_and_is_built_again",
+        "tests/functional/dbaccessor/client/local_reads/test_freshness.py::test_overwritten_replica_serves_no_query_and_is_rebuilt",
     ),
     Change(
         "the replica answers from a view that was replaced",
@@ -62,7 +62,7 @@ def changed(connection, before, call, after, *more):
         "the replica's rows get the declared types of an earlier schema",
         "dbaccessor.client.local_reads.replica_connection:ReplicaConnection._require_schema",
         "lambda self, version: None",
-        "tests/functional/dbaccessor/client/local_reads/test_results.py::test_declared_types_are_those_of_the_rows_if_a_migration_comes_between",
+        "tests/functional/dbaccessor/client/local_reads/test_results.py::test_declared_types_match_the_rows_during_a_concurrent_migration",
     ),
     Change(
         "changes() counts the rows of another task",

@@ -31,7 +31,7 @@ CHANGES = (
         "executemany takes rows from an iterator that it never inserts",
         "dbaccessor.dbapi.batching:can_read_ahead",
         "lambda many: True",
-        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_writes.py::test_executemany_takes_no_row_from_an_iterator_behind_one_that_fails",
+        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_writes.py::test_executemany_consumes_no_iterator_row_after_a_failing_one",
     ),
     Change(
         "the rows of executemany behind one that has ended the transaction commit by themselves",

@@ -112,7 +112,7 @@ async def changed(self, lost, mark, doubt):
         _SHARING,
         old="sqlite3_column_type(statement, column) == SQLITE_INTEGER",
         instead="true",
-        test=f"{_CLIENT}::test_rows_that_fit_into_no_mark_come_from_a_transaction",
+        test=f"{_CLIENT}::test_rows_that_a_mark_cannot_hold_come_from_a_transaction",
     ),
     Change(
         "a call of Database.execute overtakes an earlier one",

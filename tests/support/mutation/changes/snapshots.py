@@ -13,7 +13,7 @@ CHANGES = (
         "a snapshot counts as current because no new mark exists",
         "dbaccessor.client.sync.snapshot:Snapshot._end_unchanged",
         _SAYS_YES,
-        f"{_TESTS}::test_a_commit_without_a_mark_outdates_a_snapshot",
+        f"{_TESTS}::test_commit_without_a_mark_invalidates_a_snapshot",
     ),
     Change(
         "a lost snapshot goes on with newer data",

@@ -27,6 +27,6 @@ CHANGES = (
         "a watch writes into the user's table schema_change",
         "dbaccessor.client.aio.watch:Watch._check_names",
         "lambda self, query: asyncio.sleep(0)",
-        f"{_WATCH}::test_a_table_of_the_user_with_the_name_of_the_log_is_left_alone",
+        f"{_WATCH}::test_user_table_named_like_the_log_is_left_alone",
     ),
 )
