@@ -1,4 +1,4 @@
-"""The `NodeGuards` of the engine, which enforces the limits itself. engine/src/client_hooks.c is the other side."""
+"""Implements `NodeGuards` for the engine, which enforces the limits itself in engine/src/client_hooks.c."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ _PATHS: Final = ("leader", "moved", "replica", "shared")  # `enum path` in engin
 
 
 class EngineGuards:
-    """`ffi` and `c` are cffi's objects for the engine at `path`. `NodeGuards` describes the methods."""
+    """The engine's `NodeGuards`. `ffi` and `c` are the cffi objects for the library at `path`."""
 
     def __init__(self, path: str, ffi: Any, c: Any) -> None:
         self._ffi = ffi
         self._c = c
         self._admissions = reader_gate.Admissions(self._reading_clients)
-        self._polls: dict[int, int] = {}  # For how many calls of `long_reads` each read has lasted.
-        self._client_count = 0  # At the last listing.
+        self._polls: dict[int, int] = {}  # The number of `long_reads` calls that each read has survived.
+        self._client_count = 0  # The number of clients in the previous listing.
         check = snapshot_check.Check(path)
         FUNCTIONS.load(ctypes.PyDLL(path))
         FUNCTIONS.create_function(size_limits.COMMIT_FUNCTION, 0, lambda: size_limits.commit_bytes)
@@ -88,7 +88,7 @@ class EngineGuards:
         )
 
     def longest_log_frames(self) -> int:
-        """Only databases that a client has open count, because no other log can grow."""
+        """Return the length of the longest write-ahead log that a client has open. No other log can grow."""
         return max((client.frames for client in self.clients()), default=0)
 
     def count_commits(self) -> dict[str, int]:
@@ -113,7 +113,7 @@ class EngineGuards:
             count = self._c.dbaccessor_list_clients(states, capacity)
             self._client_count = count
             if count <= capacity:
-                # Copy each, because an item does not keep its array alive.
+                # Copy each item, because it does not keep its array alive.
                 return [self._ffi.new("struct client_state *", states[n]) for n in range(count)]
 
     def _report_slow_commit(self, database: Any, size_bytes: int, milliseconds: int) -> None:

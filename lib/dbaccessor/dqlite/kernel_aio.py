@@ -1,4 +1,4 @@
-"""Checks that the kernel offers asynchronous I/O (AIO), with which libdqlite writes its log on every file system."""
+"""Checks that the kernel provides asynchronous I/O (AIO), which libdqlite needs on every file system."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Final
 
 from dbaccessor import errors
 
-# The number of the system call io_setup in a 64-bit process. The C library has no function for it.
+# The io_setup system call number in a 64-bit process. The C library has no wrapper for it.
 _IO_SETUP: Final = {"x86_64": 206, "aarch64": 0, "riscv64": 0, "loongarch64": 0, "ppc64le": 227, "s390x": 243}
 _COUNTERS = Path("/proc/sys/fs")
 _FORBIDDEN: Final = "a seccomp filter blocks it: allow io_setup, io_submit, io_getevents and io_destroy"
@@ -27,18 +27,24 @@ _CAUSES: Final = {
 
 def require() -> None:
     """Raise Refused, with the cause and the remedy, if no node can run in this process."""
-    if found := problem():
-        raise errors.Refused(found)
+    if reason := problem():
+        raise errors.Refused(reason)
 
 
 def problem() -> str | None:
-    """Return why no node can run in this process, and the remedy. None if AIO works, or the architecture is unknown."""
-    cause = _CAUSES.get(errno.EAGAIN if _is_used_up() else _ask_kernel())
+    """Return why no node can run in this process, and the remedy.
+
+    Returns None if AIO works or the architecture is unknown.
+    """
+    cause = _CAUSES.get(errno.EAGAIN if _is_exhausted() else _probe_kernel())
     return cause and f"the database requires kernel asynchronous I/O (AIO), but {cause}"
 
 
-def _ask_kernel() -> int:
-    """Return the error of io_setup for no events: EINVAL if AIO works. Ending a real context takes tens of ms."""
+def _probe_kernel() -> int:
+    """Call io_setup with zero events and return its errno, which is EINVAL if AIO works.
+
+    This avoids creating a real context, which takes tens of milliseconds to destroy.
+    """
     number = _IO_SETUP.get(os.uname().machine)
     if number is None or sys.maxsize < 1 << 32:
         return errno.EINVAL
@@ -47,7 +53,7 @@ def _ask_kernel() -> int:
     return ctypes.get_errno()
 
 
-def _is_used_up() -> bool:
+def _is_exhausted() -> bool:
     with contextlib.suppress(OSError, ValueError):
         return int((_COUNTERS / "aio-nr").read_bytes()) >= int((_COUNTERS / "aio-max-nr").read_bytes())
     return False

@@ -1,4 +1,4 @@
-"""Says which file has libdqlite, without loading it."""
+"""Locates the libdqlite shared library without loading it."""
 
 from __future__ import annotations
 
@@ -12,5 +12,5 @@ _BUNDLED: Final = Path(__file__).with_name(SONAME)
 
 
 def path() -> str:
-    """Return SONAME if the machine's own library must serve."""
+    """Return the path of the library to load, or SONAME to use the system's library."""
     return os.environ.get(LIBRARY_VARIABLE) or (str(_BUNDLED) if _BUNDLED.exists() else SONAME)

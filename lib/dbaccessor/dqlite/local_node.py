@@ -1,4 +1,4 @@
-"""Asks this controller's own node which leader it follows, and which members its log lists. Needs no quorum."""
+"""Asks the local node for its leader and for the members in its log. This needs no quorum."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import connection as dqlite_connection
 from dbaccessor.dqlite.raft import requests
 
-# If no answer comes for this long, ask again on another connection.
-_ANSWER_SECONDS = 3.0
-# The names of all abstract sockets of a node begin with this.
+# After this timeout, the request is retried on a new connection.
+_RESPONSE_SECONDS = 3.0
+# The common prefix of a node's abstract socket names.
 _PREFIX = "ha-controller-"
 
 
@@ -31,13 +31,13 @@ class MemberFact(msgspec.Struct, frozen=True, rename="kebab"):
 
 @dataclass(frozen=True)
 class Probe:
-    """The node's answer. `leader` is a raft name, "" for none. A stand-by or a spare always answers ""."""
+    """The node's response. `leader` is a raft name, or "" if there is none. Stand-bys and spares always report ""."""
 
     leader: str
     members: tuple[MemberFact, ...]
 
 
-# After a failed start, libdqlite keeps the socket open until this process ends. So each start uses a new socket name.
+# After a failed start, libdqlite keeps the socket open until this process exits, so each start uses a new socket name.
 _starts: Counter[int] = Counter()
 
 
@@ -77,29 +77,29 @@ async def open_socket(dqlite_id: int) -> socket.socket:
 
 
 class LocalNode:
-    """Asks one node, one question at a time. Keeps its connection open between two questions.
+    """Sends requests to one node, one at a time, over a persistent connection.
 
-    If a caller gives up, its question stays pending, and the next caller gets the answer. Otherwise each caller would
-    open a new connection to a slow node, which would make the node even slower.
+    If a caller times out, its request stays pending and the next caller receives the response. Otherwise each caller
+    would open a new connection to a slow node, which would make the node even slower.
     """
 
     def __init__(self, dqlite_id: int) -> None:
         self.dqlite_id = dqlite_id
         self._connection: dqlite_connection.Connection | None = None
-        self._question: asyncio.Task[Probe | None] | None = None
+        self._request: asyncio.Task[Probe | None] | None = None
 
     async def probe(self, deadline_seconds: float) -> Probe | None:
         """Ask the node for its leader and members, sharing any pending request. Return None on timeout or error."""
-        if self._question is None or self._question.done():
-            self._question = asyncio.create_task(self._ask())
-        question = self._question
-        await asyncio.wait((question,), timeout=deadline_seconds)
-        return question.result() if question.done() and not question.cancelled() else None
+        if self._request is None or self._request.done():
+            self._request = asyncio.create_task(self._ask())
+        request = self._request
+        await asyncio.wait((request,), timeout=deadline_seconds)
+        return request.result() if request.done() and not request.cancelled() else None
 
     async def _ask(self) -> Probe | None:
         try:
             if self._connection is None:
-                self._connection = await self.connect(_ANSWER_SECONDS)
+                self._connection = await self.connect(_RESPONSE_SECONDS)
             leader, members = await self._connection.leader_and_members()
         except (errors.DbAccessorError, OSError, TimeoutError):
             self._close_connection()
@@ -112,14 +112,14 @@ class LocalNode:
         return dqlite_connection.Connection(reader, writer, deadline_seconds=deadline_seconds)
 
     async def send_as(self, member: MemberFact, message: bytes) -> None:
-        """Send a raft message to the node, in the name of another member. Raises OSError."""
+        """Send a raft message to the node on behalf of another member. Raises OSError."""
         with closing(await open_socket(self.dqlite_id)) as stream:
             greeting = requests.introduction(member.dqlite_id, member.name)
             await asyncio.get_running_loop().sock_sendall(stream, greeting + message)
 
     def close(self) -> None:
-        if self._question is not None:
-            self._question.cancel()
+        if self._request is not None:
+            self._request.cancel()
         self._close_connection()
 
     def _close_connection(self) -> None:

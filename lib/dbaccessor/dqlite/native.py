@@ -20,7 +20,7 @@ OLDEST = (1, 18, 0)
 _NEEDED = f"libdqlite >= {'.'.join(map(str, OLDEST))} is required"
 
 LIBRARY_VARIABLE = library_file.LIBRARY_VARIABLE
-# A package that was built without the engine has the reason in this file.
+# If the package was built without the engine, this file contains the reason.
 _NO_ENGINE = Path(__file__).with_name("no_engine.txt")
 
 # Enlarge libuv's thread pool. Each running query and each attempt to reach a member holds a thread, and raft's disk
@@ -78,10 +78,10 @@ size_t LZ4F_compressEnd(LZ4F_cctx *context, void *out, size_t out_size, const vo
 
 
 class Library:
-    """The library at `path`, with its guards. `ffi` and `c` are cffi's own objects. Raises LibraryTooOld.
+    """The loaded library at `path` and its guards. `ffi` and `c` are the cffi objects. Raises LibraryTooOld.
 
-    `pinned` says that this is the engine of our own recipe, with its patches. `has_pinned_sqlite` also holds for a
-    wheel with a distribution's libdqlite. `proven` says that the functional tests have passed on this library.
+    `pinned` is true for the engine, which is our own patched build. `has_pinned_sqlite` is also true for a wheel that
+    uses a distribution's libdqlite. `proven` is true if the functional tests have passed on this library.
     """
 
     def __init__(self, path: str, ffi: Any, c: Any) -> None:
@@ -122,7 +122,7 @@ def library_path() -> str:
 
 
 def remedy() -> str:
-    """Return a sentence that says how to get the engine."""
+    """Return instructions for installing the engine."""
     if os.environ.get(LIBRARY_VARIABLE):
         return f"Correct or unset {LIBRARY_VARIABLE}"
     reinstall = "rerun `pip install` with --force-reinstall --no-cache-dir"
@@ -141,6 +141,6 @@ def load() -> Library:
     try:
         c: Any = ffi.dlopen(path, _NEVER_UNLOAD)
         c.dqlite_version_number()
-    except (OSError, AttributeError) as error:  # AttributeError: the library has no function for its version.
+    except (OSError, AttributeError) as error:  # AttributeError: the library has no version function.
         raise errors.LibraryTooOld(f"{_NEEDED}, but {path} cannot be loaded: {error}. {remedy()}") from error
     return Library(path, ffi, c)

@@ -2,9 +2,9 @@
 
 All calls here block. Only `Node.pace_snapshots` and `Node.commit_index` are thread-safe.
 
-To reach a member, the library calls our connect function, on threads of its own, at any time between start and stop.
-The library's own role management stays off: `dbaccessor.dqlite.roles` assigns the roles. docs/contribute/workarounds.md
-describes the library's traps.
+The library calls our connect function from its own threads, at any time between start and stop, to reach other members.
+Its built-in role management is disabled, because `dbaccessor.dqlite.roles` assigns the roles.
+docs/contribute/workarounds.md describes the library's pitfalls.
 """
 
 from __future__ import annotations
@@ -25,25 +25,25 @@ from dbaccessor.dqlite.workarounds import node_handle
 
 log = logging.getLogger(__name__)
 
-# With one of these ids, the library founds a cluster whenever the node's directory is empty.
+# With one of these ids, the library bootstraps a cluster whenever the node's directory is empty.
 FOUNDING_IDS: Final = frozenset({1, 0x2DC171858C3155BE})
 
 _BUSY_TIMEOUT_MS: Final = 1000
 
 
 def new_id() -> int:
-    """Return a random Dqlite id, never one that founds a cluster."""
+    """Return a random Dqlite id, never one that bootstraps a cluster."""
     while (candidate := secrets.randbelow(node_handle.MAX_ID) + 1) in FOUNDING_IDS:
         pass
     return candidate
 
 
 class WriteFailed(errors.NotReady):
-    """The node did not start, because a write to its directory failed. Its data is not the cause."""
+    """The node failed to start because a write to its directory failed. Its data is not the cause."""
 
 
 class Node:
-    """One node, which may be started and stopped repeatedly. The C object exists from each start to the next stop."""
+    """One node, which can be started and stopped repeatedly. The C object only exists while the node is running."""
 
     def __init__(
         self,
@@ -95,7 +95,7 @@ class Node:
         c = self._library.c
         handle = node_handle.create(library, self.dqlite_id, self.name, self.directory)
         try:
-            # Read the term while the files do not change: no other node holds the lock, and this one has not started.
+            # The files are stable at this point: no other node holds the lock, and this one has not started.
             self.stored_term = disk_log.stored_term(self.directory)
             code = c.dqlite_node_set_bind_address(handle, self.bind_address.encode())
             node_handle.check(library, handle, f"binding {self.name} to {self.bind_address}", code, passes=True)
@@ -116,7 +116,7 @@ class Node:
         self.pace_snapshots()
 
     def pace_snapshots(self) -> None:
-        """Adapt the time of the next snapshot to the node's files. Call this whenever their names have changed."""
+        """Reschedule the next snapshot based on the node's files. Call this whenever the directory listing changes."""
         with contextlib.suppress(OSError):  # The node has just deleted a file, so another call follows.
             pace = snapshot_pace.choose(
                 snapshot_pace.measure(self.directory), self._spread, pinned=self._library.pinned
@@ -126,12 +126,12 @@ class Node:
                     self._set_pace(pace.threshold, pace.trailing)
 
     def commit_index(self) -> int | None:
-        """Return raft's commit index, or None if the node does not run. This needs the engine."""
-        with self._settings_lock:  # `stop` takes the handle away under this lock.
+        """Return raft's commit index, or None if the node is not running. Requires the engine."""
+        with self._settings_lock:  # `stop` clears the handle under this lock.
             return None if self._handle is None else int(self._library.c.dbaccessor_commit_index(self._handle))
 
     def disk_failure(self) -> str | None:
-        """Return the failed write that has stopped raft until the next start, or None. Only the engine tells."""
+        """Return the write error that has stopped raft until the next start, or None. Only the engine reports it."""
         return None if self._handle is None else _disk_failure(self._library, self._handle)
 
     def _configure(self, handle: Any, *, is_paced: bool) -> Iterator[tuple[str, int]]:
@@ -143,18 +143,18 @@ class Node:
         yield "setting the latency", c.dqlite_node_set_network_latency_ms(handle, self._latency_ms)
         if self._library.has("dqlite_node_set_busy_timeout"):
             yield "setting the busy timeout", c.dqlite_node_set_busy_timeout(handle, _BUSY_TIMEOUT_MS)
-        # Take no snapshot within the start. After `recover`, it would get term 1, and so count as the oldest one.
-        after = kept = snapshot_pace.MAX_KEPT_ENTRIES
+        # Prevent a snapshot during startup. After `recover`, it would get term 1 and so be treated as the oldest one.
+        threshold = trailing = snapshot_pace.MAX_KEPT_ENTRIES
         if not is_paced:
             log.warning("libdqlite %s schedules snapshots by transaction count only", self._library.version)
-            after = snapshot_pace.choose(snapshot_pace.Sizes(), self._spread).threshold
+            threshold = snapshot_pace.choose(snapshot_pace.Sizes(), self._spread).threshold
         yield (
-            f"setting the snapshot threshold to {after} transactions",
-            c.dqlite_node_set_snapshot_params(handle, after, kept),
+            f"setting the snapshot threshold to {threshold} transactions",
+            c.dqlite_node_set_snapshot_params(handle, threshold, trailing),
         )
 
     def stop(self) -> None:
-        """Stop the node and wait until its threads have ended. Do nothing if it is not running."""
+        """Stop the node and wait for its threads to exit. Does nothing if it is not running."""
         if self._handle is None:
             return
         with self._settings_lock:
@@ -202,7 +202,7 @@ def _check_files(directory: Path, operation: str, dqlite_id: int) -> None:
         except file_format.UnknownFormat as error:
             hazard = str(error)
         except OSError:
-            hazard = ""  # Go on: the library will meet the same error, and can tell whether the data caused it.
+            hazard = ""  # The library will hit the same error, and can tell whether the data caused it.
         if hazard:
             raise errors.Refused(f"{operation}: {hazard}")
         try:
@@ -214,7 +214,7 @@ def _check_files(directory: Path, operation: str, dqlite_id: int) -> None:
 
 
 def recover(directory: Path, dqlite_id: int, name: str) -> None:
-    """Make this node the only member of the cluster in `directory`, as a voter. No node may run there.
+    """Make this node the only member of the cluster in `directory`, as a voter. The node must be stopped.
 
     Raises NotReady if another process uses the directory or the disk is full. Raises Refused if the data cannot be
     read; this process then keeps the directory locked. This function appends an entry of term 1, even if the last term
@@ -236,7 +236,7 @@ def recover(directory: Path, dqlite_id: int, name: str) -> None:
 
 
 def last_entry(directory: Path, dqlite_id: int, name: str) -> LastEntry:
-    """Return the newest entry of the log in `directory`, index 0 if there is none. No node may run there."""
+    """Return the newest entry of the log in `directory`, with index 0 if it is empty. The node must be stopped."""
     library = native.load()
     _check_files(directory, f"reading the log of {name}", dqlite_id)
     with node_handle.locked(directory):

@@ -1,4 +1,4 @@
-"""Moves and copies a node's data directory, and finds out whether it has data and whether it is a copy."""
+"""Moves and copies a node's data directory, and detects whether it has data and whether it is a copy."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from dbaccessor.support import files
 _WORD32 = 2**32 - 1
 _WORD64 = 2**64 - 1
 
-# The ioctl that reads an inode's generation: _IOR('v', 1, long). On some processors (POWER) its number differs, so the
-# call fails there and `_generation` returns None.
+# The ioctl that reads an inode's generation: _IOR('v', 1, long). On some architectures (POWER) its number differs, so
+# the call fails there and `_read_generation` returns None.
 _FS_IOC_GETVERSION = 0x80087601
 
 # The prefix of a `fingerprint` that contains an inode's generation. All others begin with a hexadecimal digit.
@@ -43,9 +43,9 @@ def fingerprint(directory: Path) -> str:
     """
     inode = directory.stat().st_ino
     file_system = os.statvfs(directory).f_fsid & _WORD64
-    if _names_a_file_system(file_system):
+    if _is_file_system_id(file_system):
         return f"{file_system:x}-{inode:x}"
-    generation = _generation(directory)
+    generation = _read_generation(directory)
     return f"0-{inode:x}" if generation is None else f"{_GENERATION}{generation:x}-{inode:x}"
 
 
@@ -57,19 +57,19 @@ def same_directory(before: str, current: str) -> bool:
     """
     if before == current:
         return True
-    kept, _, inode = before.rpartition("-")
-    found, _, inode_now = current.rpartition("-")
-    if inode != inode_now:
+    stored_id, _, stored_inode = before.rpartition("-")
+    current_id, _, current_inode = current.rpartition("-")
+    if stored_inode != current_inode:
         return False
-    if kept.startswith(_GENERATION):
-        return not found.startswith(_GENERATION)
+    if stored_id.startswith(_GENERATION):
+        return not current_id.startswith(_GENERATION)
     try:
-        return not _names_a_file_system(int(kept, 16))
+        return not _is_file_system_id(int(stored_id, 16))
     except ValueError:
         return False
 
 
-def _names_a_file_system(number: int) -> bool:
+def _is_file_system_id(number: int) -> bool:
     """Return whether this `f_fsid` is a real file system id, and not 0 or a device number.
 
     A device number fills only the lower 32 bits, or the upper 32 on big-endian machines. A real id is a hash, and may
@@ -78,23 +78,23 @@ def _names_a_file_system(number: int) -> bool:
     return bool(number >> 32 and number & _WORD32)
 
 
-def _generation(directory: Path) -> int | None:
-    answer = bytearray(8)  # The ioctl declares a long, but the kernel writes an int.
+def _read_generation(directory: Path) -> int | None:
+    buffer = bytearray(8)  # The ioctl declares a long, but the kernel writes an int.
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, answer)
+        fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, buffer)
     except OSError:
         return None  # `fingerprint` then uses 0 as the generation, and `same_directory` compares only the inodes.
     finally:
         os.close(descriptor)
-    return int.from_bytes(answer[:4], sys.byteorder)
+    return int.from_bytes(buffer[:4], sys.byteorder)
 
 
 def put_aside(directory: Path, into: Path, reason: str) -> Path:
-    """Move `directory` into the folder `into`, on the same file system, durably. Return its new path."""
+    """Durably move `directory` into the directory `into`, on the same file system. Return its new path."""
     into.mkdir(mode=0o700, parents=True, exist_ok=True)
-    words = re.sub(r"[^a-z0-9]+", "-", reason.lower()).strip("-")[:60].rstrip("-") or "unnamed"
-    name = f"{directory.name}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}-{words}"
+    slug = re.sub(r"[^a-z0-9]+", "-", reason.lower()).strip("-")[:60].rstrip("-") or "unnamed"
+    name = f"{directory.name}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}-{slug}"
     names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(1)))
     target = next(into / name for name in names if not os.path.lexists(into / name))
     directory.rename(target)
@@ -104,11 +104,12 @@ def put_aside(directory: Path, into: Path, reason: str) -> Path:
 
 
 def sums(directory: Path) -> dict[str, str]:
-    found = {}
+    """Return the SHA-256 digest of each raft file in `directory`, by file name."""
+    digests = {}
     for name in filter(file_format.is_raft_file, file_format.names(directory)):
         with (directory / name).open("rb") as file:
-            found[name] = hashlib.file_digest(file, "sha256").hexdigest()
-    return found
+            digests[name] = hashlib.file_digest(file, "sha256").hexdigest()
+    return digests
 
 
 def render_sums(found: Mapping[str, str]) -> bytes:

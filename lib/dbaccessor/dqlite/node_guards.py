@@ -1,6 +1,6 @@
-"""What a member needs of libdqlite beyond its public API: limits for clients, and a view of their reads.
+"""The interface for what libdqlite's public API lacks: limiting clients and inspecting their reads.
 
-The engine has functions for that (`engine_guards`). With a distribution's library, `unpatched` does it from outside.
+The engine provides functions for this (`engine_guards`). For a distribution's library, `unpatched` emulates them.
 """
 
 from __future__ import annotations
@@ -10,7 +10,10 @@ from typing import Any, NamedTuple, Protocol
 
 
 class Read(NamedTuple):
-    """A query or read-only transaction that has lasted for `polls` calls of `long_reads`, on a log of `frames`."""
+    """A long-running query or read-only transaction.
+
+    `polls` is the number of `long_reads` calls that it has survived, and `frames` is the write-ahead log's length.
+    """
 
     token: int
     polls: int
@@ -31,7 +34,7 @@ class NodeGuards(Protocol):
 
     @property
     def loop_clock(self) -> int | None:
-        """The CPU clock of the loop that has opened the last one."""
+        """The CPU clock of the node loop that opened the most recent connection."""
 
     def attach(self, handle: Any) -> None:
         """Guard a node that has not started yet."""
@@ -43,19 +46,25 @@ class NodeGuards(Protocol):
         """
 
     def apply_limits(self) -> None:
-        """Make the present values of `size_limits` hold for the clients."""
+        """Apply the current values in `size_limits` to the clients."""
 
     def longest_log_frames(self) -> int | None:
         """Return the length of the longest write-ahead log, or None if that is unknown."""
 
     def count_commits(self) -> dict[str, int]:
-        """Return how many transactions have ended with COMMIT here, by where they ran. Empty if that is unknown."""
+        """Return the number of commits on this node, keyed by where the transaction ran. Empty if unknown."""
 
     def long_reads(self, min_frames: int) -> list[Read]:
-        """Return the reads that have lasted since the previous call, on the databases with so long a log."""
+        """Return the reads still running since the previous call, on databases whose log has at least `min_frames`."""
 
     def end_read(self, token: int) -> None:
-        """End a read of `long_reads`, unless it is over. Each later read on its connection gets READER_ENDED."""
+        """Abort a read that `long_reads` returned, unless it has finished.
+
+        Later reads on its connection fail with READER_ENDED.
+        """
 
     def watches(self, ask_node: Callable[[], Awaitable[object]]) -> Sequence[Watch]:
-        """Return what must run beside the node. `ask_node` sends it any question, and returns soon."""
+        """Return the watchers to run alongside the node.
+
+        `ask_node` must send the node any request and return promptly.
+        """

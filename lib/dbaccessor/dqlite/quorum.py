@@ -25,7 +25,7 @@ class Targets(NamedTuple):
 
 
 def has_quorum(members: Collection[Member], answering: Collection[int]) -> bool:
-    """Return whether enough voters answer. `answering` holds Dqlite ids. Without any members there is no quorum."""
+    """Return whether a majority of the voters is in `answering`, a collection of Dqlite ids. False without members."""
     voters = _voters(members)
     return len(voters & set(answering)) >= quorum(len(voters))
 
@@ -37,24 +37,27 @@ def may_lose(members: Collection[Member], answering: Collection[int]) -> int:
 
 
 def targets(answering_members: int) -> Targets:
+    """Return how many voters, stand-bys and spares a cluster of this size should have."""
     voters = min(VOTERS, answering_members)
     standbys = min(STANDBYS, answering_members - voters)
     return Targets(voters, standbys, answering_members - voters - standbys)
 
 
 def off_target(members: Collection[Member]) -> str | None:
-    """Return a sentence that says how the roles differ from `targets`, or None. Assumes that all members answer."""
-    found = [m.role for m in members]
-    have = Targets(*map(found.count, Role))
-    want = targets(len(found))
-    return None if have == want else f"the cluster has {have}, but should have {want}"
+    """Describe how the roles differ from `targets`, or return None if they match. Assumes that all members respond."""
+    roles = [m.role for m in members]
+    actual = Targets(*map(roles.count, Role))
+    expected = targets(len(roles))
+    return None if actual == expected else f"the cluster has {actual}, but should have {expected}"
 
 
 def critical_domains(members: Collection[Member], domains: Mapping[int, str]) -> list[str]:
-    """Return the failure domains without which the voters have no quorum. `domains` is by Dqlite id, "" if unknown."""
+    """Return the failure domains whose loss would break the quorum. `domains` is keyed by Dqlite id, "" if unknown."""
     voters = _voters(members)
-    known = sorted({domains.get(i, "") for i in voters} - {""})
-    return [lost for lost in known if not has_quorum(members, {i for i in voters if domains.get(i) != lost})]
+    voter_domains = sorted({domains.get(i, "") for i in voters} - {""})
+    return [
+        domain for domain in voter_domains if not has_quorum(members, {i for i in voters if domains.get(i) != domain})
+    ]
 
 
 def _voters(members: Collection[Member]) -> set[int]:

@@ -1,6 +1,7 @@
-"""SQL functions in Python, for frameworks whose queries need some. They run in the leader's process.
+"""Registers SQL functions written in Python, which some frameworks' queries need.
 
-So every member must define them, before it starts. The methods of `Functions` have the arguments of sqlite3's.
+The functions run in the leader's process, so every member must define them before it starts. The methods of `Functions`
+take the same arguments as sqlite3's.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _MAX_BYTES_PER_CHARACTER: Final = 4  # In Python's memory.
 _AGGREGATE_BYTES: Final = 2048
 _MAX_REASON_LENGTH: Final = 1000
 
-# The address of a sqlite3_value, its type, and its bytes if it is a text or a blob.
+# The address of a sqlite3_value, its type, and its size in bytes if it is text or a blob.
 _Argument = tuple[int, int, int]
 
 
@@ -38,11 +39,11 @@ class Functions:
         self._defined: dict[tuple[str, int], tuple[int, Any, Any, Any]] = {}
         # The aggregates that are being computed, by the address of their context in SQLite.
         self._running: dict[int, Any] = {}
-        # The same definitions, each as a call that takes a connection of sqlite3.
+        # The same definitions, as callables that register them on a sqlite3 connection.
         self.for_sqlite3: list[Callable[[Any], object]] = []
 
     def load(self, library: ctypes.PyDLL) -> None:
-        """Look the functions of the node's SQLite up."""
+        """Look up the C functions in the node's SQLite."""
 
         def declare(name: str, result: Any, *arguments: Any) -> Any:
             return ctypes.PYFUNCTYPE(result, c_void_p, *arguments)((f"sqlite3_{name}", library))
@@ -71,14 +72,14 @@ class Functions:
     def create_function(
         self, name: str, count: int, fn: Callable[..., object], *, deterministic: bool = False, expands: bool = False
     ) -> None:
-        """Define a function. The first definition of a name stays, because open connections refer to it.
+        """Define a function. The first definition of a name wins, because open connections refer to it.
 
         A function that `expands` can build a large result from small arguments.
         """
 
-        def call(context: int, given: int, values: Any) -> None:
+        def call(context: int, value_count: int, values: Any) -> None:
             try:
-                arguments, size_bytes = self._measure(values[:given])
+                arguments, size_bytes = self._measure(values[:value_count])
                 with LIMITS.admit(size_bytes, expands=expands):
                     self._return(context, fn(*self._read(arguments)))
             except BaseException as error:  # noqa: BLE001  # It must not reach C.
@@ -91,16 +92,16 @@ class Functions:
     def create_aggregate(self, name: str, count: int, make: Callable[[], Any]) -> None:
         """Define an aggregate. `make` returns an object with the methods `step` and `finalize`.
 
-        The object may keep the values of its first row, and a few numbers. SQLite allocates as much for each group,
-        so that the node's limit on memory counts it.
+        The object may keep the values of its first row and a few numbers. The same amount of memory is allocated in
+        SQLite for each group, so that it counts towards the node's memory limit.
         """
 
-        def step(context: int, given: int, values: Any) -> None:
+        def step(context: int, value_count: int, values: Any) -> None:
             try:
-                arguments, size_bytes = self._measure(values[:given])
+                arguments, size_bytes = self._measure(values[:value_count])
                 with LIMITS.admit(size_bytes):
-                    kept_bytes = min(_AGGREGATE_BYTES + _MAX_BYTES_PER_CHARACTER * size_bytes, _MAX_INT)
-                    if (key := self._aggregate(context, kept_bytes)) is None:
+                    state_bytes = min(_AGGREGATE_BYTES + _MAX_BYTES_PER_CHARACTER * size_bytes, _MAX_INT)
+                    if (key := self._aggregate(context, state_bytes)) is None:
                         raise MemoryError
                     if key not in self._running:
                         self._running[key] = make()
@@ -119,7 +120,7 @@ class Functions:
         self.for_sqlite3.insert(0, lambda db: db.create_aggregate(name, count, make))
 
     def _measure(self, values: list[int]) -> tuple[list[_Argument], int]:
-        """Return the arguments without copying them, and the bytes of their texts and blobs."""
+        """Return the arguments without copying them, and the total size of their strings and blobs."""
         arguments = []
         total_bytes = 0
         for value in values:

@@ -1,4 +1,4 @@
-"""Limits the values that SQL functions in Python take and build, because the engine cannot count Python's memory."""
+"""Limits the size of arguments and results of Python SQL functions, because the engine cannot track Python's memory."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.dqlite.workarounds import size_limits
 
-# For a member that serves related applications. A call with so many bytes holds the GIL for some milliseconds.
+# The limit on a member that serves related applications. A call of this size holds the GIL for a few milliseconds.
 MAX_CONFINED_BYTES: Final = 4 << 20
 # Every thread of the node may run a call of this size at the same time.
 MAX_SMALL_BYTES: Final = 64 << 10
 _WAIT_SECONDS = 10.0
-_AT_ONCE: Final = contextlib.nullcontext()
+_NO_LOCK: Final = contextlib.nullcontext()
 
 
 class CallLimits:
-    """Until `is_confined` is set, only the node's limit on the length of a value applies."""
+    """Limits calls to Python SQL functions. Until `is_confined` is set, only the node's value length limit applies."""
 
     def __init__(self) -> None:
         self.is_confined = False
@@ -31,9 +31,9 @@ class CallLimits:
         A call that `expands` can build a large result from small arguments.
         """
         if not self.is_confined or (argument_bytes <= MAX_SMALL_BYTES and not expands):
-            return _AT_ONCE
+            return _NO_LOCK
         self.require(argument_bytes)
-        return self._alone()
+        return self._run_exclusively()
 
     def require(self, size_bytes: int) -> None:
         """Raise Refused if a function may not handle a value of this size."""
@@ -47,7 +47,7 @@ class CallLimits:
             raise errors.from_failure(errors.TOO_BIG, "string or blob too big", changes=False)
 
     @contextlib.contextmanager
-    def _alone(self) -> Iterator[None]:
+    def _run_exclusively(self) -> Iterator[None]:
         if not self._large_call.acquire(timeout=_WAIT_SECONDS):
             raise errors.Refused(
                 f"timed out after {_WAIT_SECONDS:g} s waiting for other statements' calls with large values: try again"

@@ -1,4 +1,4 @@
-"""The SQL functions that frameworks implement in Python. A program names them, and the member's process loads them."""
+"""Loads the Python SQL functions of frameworks. A program requests them, and the member's process loads them."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def want(framework: str) -> None:
 
 
 def load_for_local_node() -> None:
-    """Give a node in this process the functions that are wanted now or later."""
+    """Load the requested functions, and any that are requested later, for a node in this process."""
     global _has_local_node
     _has_local_node = True
     for framework in wanted():
@@ -37,7 +37,7 @@ def load_for_local_node() -> None:
 
 
 def define_on(connection: object) -> None:
-    """Give a connection to a replica the functions that this program wants of its member."""
+    """Define the functions that this program has requested on a connection to a replica."""
     for framework in wanted():
         load(framework)
     for define in tuple(FUNCTIONS.for_sqlite3):
@@ -45,6 +45,7 @@ def define_on(connection: object) -> None:
 
 
 def wanted() -> tuple[str, ...]:
+    """Return the frameworks whose functions this program has requested."""
     return tuple(sorted(_wanted))
 
 

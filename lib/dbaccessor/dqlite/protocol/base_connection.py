@@ -1,8 +1,7 @@
-"""Every request to a node, and the meaning of every answer. No I/O: a driver carries the bytes.
+"""Implements the requests that a client sends to a node, and interprets the responses. A driver does the I/O.
 
-The requests are coroutines that wait only in the driver's methods. The driver for asyncio is
-`dbaccessor.dqlite.protocol.connection`. `dbaccessor.client.sync.connection` blocks instead, so there they need no event
-loop.
+The requests are coroutines that only suspend in the driver's methods. `dbaccessor.dqlite.protocol.connection` is the
+asyncio driver. `dbaccessor.client.sync.connection` blocks instead, so it needs no event loop.
 
 Only `dbaccessor.member.leader.change_gate` changes members and roles.
 """
@@ -28,7 +27,7 @@ from dbaccessor.sql.statements import Kind
 from dbaccessor.sql.wide_rows import Width
 
 KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
-# The protocol does not say whether a transaction is open. But if one is, BEGIN fails with these words.
+# The protocol does not report whether a transaction is open. If one is, BEGIN fails with the message below.
 PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
 _ROLLBACK = Call(statements.read("ROLLBACK"), ()).request
@@ -49,14 +48,14 @@ class BaseConnection(WireConnection):
         self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
         self.lacks_grants = False  # Whether the node cannot serve a transaction that runs on the replica.
         self.shares_commits = False
-        self.skips_marks = False  # Whether the node can leave out the mark of a transaction that has changed nothing.
-        self.takes_inputs = False  # Whether the node can repeat writes with a replica's times and random bytes.
-        self.unshared: set[int] = set()  # The hashes of statements whose RETURNING has not fitted into a mark.
+        self.skips_marks = False  # Whether the node can omit the mark of a transaction that changed nothing.
+        self.takes_inputs = False  # Whether the node can replay writes with a replica's timestamps and random bytes.
+        self.unshared: set[int] = set()  # Hashes of statements whose RETURNING rows did not fit in a mark.
         self.foreign_keys = True
         self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
         self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
         self.anchored_at = 0.0
-        self.expires_at = math.inf  # After this time, its pool closes it instead of keeping it.
+        self.expires_at = math.inf  # After this time, the pool closes the connection instead of reusing it.
         self.earlier_rowid = EarlierRowid()
         self._token = token
         self._is_enlarged = False
@@ -77,7 +76,10 @@ class BaseConnection(WireConnection):
             raise
 
     async def _detect_features(self, seconds: float) -> None:
-        """Call a function of 0.6.0's engine, and one of 0.7.0's. SQLite's error names the first that is missing."""
+        """Detect the engine's features by calling one function added in 0.6.0 and one added in 0.7.0.
+
+        SQLite's error names the first function that is missing.
+        """
         try:
             await self.ask_rows(encode_query(f"SELECT {SHARING_FUNCTION}(), {CHANGES_FUNCTION}()", ()), seconds)
         except errors.Refused as error:
@@ -98,9 +100,10 @@ class BaseConnection(WireConnection):
                 raise
 
     async def allow_interrupts(self, *, writes: bool = False, deadline_seconds: float | None = None) -> None:
-        """Let the node interrupt a running statement when this connection ends. Without `writes`, never write on it.
+        """Let the node interrupt a running statement when this connection closes.
 
-        With `writes`, the node also ends a transaction that grows too large. `allow_partial_rollback` would undo that.
+        Without `writes`, the connection must never write. With `writes`, the node also aborts a transaction that grows
+        too large. Calling `allow_partial_rollback` afterwards would disable that.
         """
         if self._token:
             self._only_reads = not writes
@@ -109,16 +112,16 @@ class BaseConnection(WireConnection):
                 self.refreshes_schema = (await self.ask_rows(request, deadline_seconds)).rows == ((1,),)
 
     async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
-        """Make it safe to go on after ROLLBACK TO or a failed statement, also on a node without `sqlite_hooks`."""
+        """Make it safe to continue after ROLLBACK TO or a failed statement, even on a node without `sqlite_hooks`."""
         await self.ask(KEEP_PAGES, wire.Result, deadline_seconds)
 
     async def leader(self, *, deadline_seconds: float | None = None) -> tuple[int, str] | None:
         """Return the id and name of the leader that this node knows, or None. Only voters know the leader."""
-        answer = await self.ask(LEADER, wire.Server, deadline_seconds)
-        return (answer.dqlite_id, answer.name) if answer.dqlite_id and answer.name else None
+        response = await self.ask(LEADER, wire.Server, deadline_seconds)
+        return (response.dqlite_id, response.name) if response.dqlite_id and response.name else None
 
     async def cluster(self, *, deadline_seconds: float | None = None) -> tuple[Member, ...]:
-        """Return the members in this node's log. A node that does not lead may be behind."""
+        """Return the members in this node's log. A follower's list may be out of date."""
         return (await self.ask(MEMBERS, wire.Members, deadline_seconds)).members
 
     async def leader_and_members(self) -> tuple[tuple[int, str] | None, tuple[Member, ...]]:
@@ -152,30 +155,30 @@ class BaseConnection(WireConnection):
         if statement.kind is Kind.READ or statement.returning:
             raise errors.Refused(f"{statement.verb} returns rows: run it with query(), not execute()")
         values = statement.bind(params)
-        locks = statement.sql == "BEGIN IMMEDIATE"
-        request = pipeline.LOCK if locks else Call(statement, values).request
+        takes_lock = statement.sql == "BEGIN IMMEDIATE"
+        request = pipeline.LOCK if takes_lock else Call(statement, values).request
         if statement.kind is Kind.CONTROL:
             self._knows_schema = False
             self.earlier_rowid.forget_schema()
         async with self.conversation(True, deadline_seconds):
             self.send(request)
-            answer = await self.receive()
-            if isinstance(answer, wire.Failure) and answer.code == errors.ERROR and statement.verb == "COMMIT":
-                answer = await self._find_cause(answer)
-            counts = self.expect(answer, wire.Result, changes=True)
-            self._knows_schema |= locks
+            response = await self.receive()
+            if isinstance(response, wire.Failure) and response.code == errors.ERROR and statement.verb == "COMMIT":
+                response = await self._find_cause(response)
+            counts = self.expect(response, wire.Result, changes=True)
+            self._knows_schema |= takes_lock
             return Result.of(statement, counts)
 
     async def lock_and_query(self, query: bytes, *, deadline_seconds: float) -> Rows | errors.Refused:
-        """Take the write lock, and run one of our own short queries in the same round trip. Return its outcome."""
+        """Take the write lock and run a short internal query in one round trip. Return its rows or its error."""
         self._knows_schema = False
         self.earlier_rowid.forget_schema()
         async with self.conversation(True, deadline_seconds):
             self.send(pipeline.LOCK + query)
-            locked = await self.receive()
-            if isinstance(locked, wire.Failure):
+            lock_response = await self.receive()
+            if isinstance(lock_response, wire.Failure):
                 await self.receive()
-            self.expect(locked, wire.Result, changes=True)
+            self.expect(lock_response, wire.Result, changes=True)
             self._knows_schema = True
             try:
                 return await self.read_rows()
@@ -186,7 +189,7 @@ class BaseConnection(WireConnection):
                 raise
 
     async def query_around_rollback(self, query: bytes, deadline_seconds: float) -> tuple[Value, Value]:
-        """End a read transaction. In the same round trip, get the value of a short query before and after that."""
+        """Roll back a read transaction, and return a short query's value from before and after, in one round trip."""
         self._knows_schema = False
         async with self.conversation(False, deadline_seconds):
             try:
@@ -195,7 +198,7 @@ class BaseConnection(WireConnection):
                 self.expect(await self.receive(), wire.Result, changes=False)
                 after = await self.read_rows()
             except BaseException:
-                self.close()  # Answers may be pending.
+                self.close()  # Responses may still be pending.
                 raise
         return before.scalar(), after.scalar()
 
@@ -207,21 +210,21 @@ class BaseConnection(WireConnection):
     async def commit_and_query(
         self, commit: wire.Request, sql: str, values: tuple[Value, ...], deadline_seconds: float
     ) -> tuple[wire.Result, Rows]:
-        """Send a request that commits, and one of our own short queries behind it. Return both answers."""
+        """Send a committing request followed by a short internal query. Return both results."""
         data = encode(commit) + encode_query(sql, values)
         async with self.conversation(True, deadline_seconds, is_statement=True):
             self.send(data)
-            committed = await self.receive()
-            if isinstance(committed, wire.Failure):
+            commit_response = await self.receive()
+            if isinstance(commit_response, wire.Failure):
                 await self.receive()
-            counts = self.expect(committed, wire.Result, changes=True)
+            counts = self.expect(commit_response, wire.Result, changes=True)
             try:
                 return counts, await self.read_rows()
             except errors.DbAccessorError as error:
                 raise errors.Indefinite(f"the result of a commit did not arrive: {error}", code=error.code) from error
 
     async def is_in_transaction(self, *, deadline_seconds: float | None = None) -> bool:
-        """Return whether SQLite has kept the transaction after an error. If not, this begins an empty one."""
+        """Return whether the transaction is still open after an error. If it is not, this begins an empty one."""
         try:
             await self.ask(PROBE_TRANSACTION, wire.Result, deadline_seconds)
         except errors.Refused as error:
@@ -236,7 +239,7 @@ class BaseConnection(WireConnection):
             self.foreign_keys = wanted
 
     async def reset_settings(self, *, deadline_seconds: float | None = None) -> None:
-        """Undo the pragmas of the connection's last user."""
+        """Reset any pragmas that the connection's previous user has set."""
         if self.has_settings:
             await self.ask_rows(encode_query("PRAGMA secure_delete = FAST", ()), deadline_seconds)
             self.has_settings = False
@@ -269,9 +272,9 @@ class BaseConnection(WireConnection):
         sink: Sink | None = None,
         sent: Callable[[], None] | None = None,
     ) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
-        """Run a statement with the requests of `pipeline` around it. With `sent`, also return the members.
+        """Run a statement, surrounded by the `pipeline` requests that it needs. With `sent`, also return the members.
 
-        An error is returned if the connection can go on after it. Any exception closes the connection.
+        An error that leaves the connection usable is returned instead of raised. Any exception closes the connection.
         """
         statement = call.statement
         self.has_settings |= statement.changes_setting
@@ -279,8 +282,8 @@ class BaseConnection(WireConnection):
             await self._enlarge(seconds)
         before: pipeline.Requests = ()
         after = b""
-        asks_schema = statement.needs_description or statement.wants_types
-        if asks_schema and statement.kind is Kind.READ and not in_transaction:
+        needs_stable_schema = statement.needs_description or statement.wants_types
+        if needs_stable_schema and statement.kind is Kind.READ and not in_transaction:
             before = pipeline.HOLD
             after = pipeline.RELEASE
         elif statement.uses_schema and not (in_transaction and self._knows_schema):
@@ -290,13 +293,15 @@ class BaseConnection(WireConnection):
         async with self.conversation(False, seconds, is_statement=True):
             try:
                 self.queries_behind = statement.kind is Kind.READ or statement.returning
-                answers = await pipeline.run_between(self, before, call, after, sink, sent, self.earlier_rowid)
+                outcome_and_members = await pipeline.run_between(
+                    self, before, call, after, sink, sent, self.earlier_rowid
+                )
                 self.queries_behind = False
                 self._knows_schema |= bool(before)
             except BaseException:
                 self.close()
                 raise
-        return answers
+        return outcome_and_members
 
     async def _enlarge(self, seconds: float | None) -> None:
         if not self._is_enlarged:
@@ -311,23 +316,23 @@ class BaseConnection(WireConnection):
         in_transaction: bool = False,
         deadline_seconds: float | None = None,
     ) -> tuple[Result | errors.Refused, tuple[Member, ...]]:
-        """Return what `run` returns, and the members. Both were read while this node led.
+        """Return the result of `run` and the members, both read while this node was the leader.
 
-        This takes one round trip. `sent` is called as soon as the requests are sent. If the node refuses the statement,
-        return the Refused error in place of the rows. Raises what `still_leads` raises.
+        This takes one round trip. `sent` is called as soon as the requests have been sent. If the node rejects the
+        statement, the Refused error is returned in place of the result. Raises the same errors as `still_leads`.
         """
         outcome, members = await self._perform(query, deadline_seconds, in_transaction=in_transaction, sent=sent)
         return outcome if isinstance(outcome, errors.Refused) else pipeline.result_of(outcome), members
 
     async def still_leads(self, *, deadline_seconds: float | None = None) -> None:
-        """Raise NotReady or NotLeader unless this node has led without a break since `open_database`.
+        """Raise NotReady or NotLeader unless this node has been the leader continuously since `open_database`.
 
-        This is only the node's own view: a node that was paused or cut off may not know yet that another node leads.
+        This is only the node's own view. A node that was paused or partitioned may not know about a new leader yet.
         """
         await self.ask(STILL_LEADS, wire.Result, deadline_seconds)
 
     async def vet_batch(self, write: str, ask: str, argument: str, deadline_seconds: float | None) -> str:
-        """Return the text to send for the query `ask`. Raises Refused for what the protocol cannot carry."""
+        """Validate a batch, and return the SQL to send for its query `ask`. Raises Refused if it cannot be encoded."""
         encode_query(max(write, ask, key=len), (argument,))
         statement = statements.read(ask)
         if statement.width is not Width.FITS:

@@ -1,7 +1,7 @@
 """Sends a whole transaction of one write and one query in one round trip (`client.aio.batch_writer`).
 
-The node runs every request that was sent, also after an earlier one has failed. So `commit` has to find out from the
-responses which statements ran inside the transaction.
+The node runs every request that was sent, even after an earlier one has failed. `commit` therefore has to work out from
+the responses which statements ran inside the transaction.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ async def _write_query_and_commit(
 ) -> tuple[Result, Rows]:
     connection.send(wire.encode(write) + wire.encode(query) + _COMMIT)
     # The query may run even after the deadline. `querying` makes the connection drain its rows when it closes.
-    # Otherwise the node would keep the write lock for ever.
+    # Otherwise the node would keep the write lock forever.
     connection.querying = True
 
     response = await connection.receive()
@@ -87,7 +87,7 @@ async def _read_rows(connection: BaseConnection) -> Rows | errors.DbAccessorErro
 
 
 async def _read_commit(connection: BaseConnection) -> None:
-    """Read the response to COMMIT. If it has failed, leave no transaction open, and raise its error."""
+    """Read the response to COMMIT. On failure, make sure that no transaction stays open, and raise the error."""
     response = await connection.receive()
     if isinstance(response, wire.Failure):
         if response.code == errors.ERROR:
@@ -99,7 +99,7 @@ async def _read_commit(connection: BaseConnection) -> None:
 
 
 async def _skip_query_and_commit(connection: BaseConnection) -> None:
-    """Read the two responses behind a failed write. Close the connection if a transaction may still be open."""
+    """Read the two responses that follow a failed write. Close the connection if a transaction may still be open."""
     try:
         with contextlib.suppress(errors.DbAccessorError):
             await connection.read_rows()

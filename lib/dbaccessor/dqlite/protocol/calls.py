@@ -1,4 +1,4 @@
-"""Encodes a statement with its values, and the requests that every connection needs. No I/O."""
+"""Encodes statements with their parameters, and defines the requests that every connection needs. No I/O."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _COUNTS = wire.encode(STILL_LEADS)
 
 
 class Call:
-    """A statement with its values, which is encoded once, and can be sent any number of times. Raises Refused."""
+    """A statement with its parameters, encoded once so that it can be sent repeatedly. Raises Refused."""
 
     def __init__(self, statement: Statement, values: tuple[Value, ...]) -> None:
         self.statement = statement
@@ -27,7 +27,7 @@ class Call:
         if statement.kind is Kind.READ:
             self.request = encode_query(self.sql, values)
         elif statement.returning:
-            # It goes as a query, because as EXEC_SQL it would abort the node. An empty statement reports the counts.
+            # Send it as a query, because EXEC_SQL would abort the node. An empty statement then fetches the counts.
             self.request = encode_query(self.sql, values) + _COUNTS
         else:
             self.request = encode(wire.Request(RequestType.EXEC_SQL, (0, self.sql), values, _MARKS.get(self.sql, 0)))

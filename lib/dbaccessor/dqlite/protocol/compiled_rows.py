@@ -1,7 +1,7 @@
-"""Decodes the rows of a response without a call of Python for each, if this machine has the engine.
+"""Decodes the rows of a response without a Python call per row, if the engine is installed.
 
-engine/src/wire_rows.c turns them into MessagePack, which msgspec decodes. Jobs import this module without having
-msgspec, and a program with only small results needs neither, so both are loaded at the first large response.
+engine/src/wire_rows.c converts the rows to MessagePack, which msgspec decodes. Both are loaded lazily, at the first
+large response, because jobs import this module without msgspec and programs with only small results need neither.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from typing import Any, Final
 from dbaccessor.dqlite import library_file
 from dbaccessor.support import interruptions
 
-# Python is as fast for fewer bytes. A response with more has a large row, because a node ends it after 4 or 32 KiB.
+# Below MIN_BYTES, Python is just as fast. Above _MAX_BYTES, the response must contain a large row, because a node
+# starts a new response after 4 or 32 KiB.
 MIN_BYTES = 512
 _MAX_BYTES: Final = 64 << 10
 
@@ -22,7 +23,7 @@ Part = tuple[tuple[Any, ...], ...]
 
 
 def decode(data: bytes, columns: int) -> Part | None:
-    """Return the rows, or None if Python must decode them: without the engine, or if they or a text are invalid."""
+    """Return the rows, or None if Python must decode them because the engine is missing or the data is invalid."""
     decoder = _load()
     return None if decoder is None else decoder(data, columns)
 
@@ -55,7 +56,7 @@ def _load() -> Callable[[bytes, int], Part | None] | None:
         size = convert(data, len(data), columns, ctypes.addressof(start), len(output))
         try:
             return unpack(memoryview(output)[:size]) if size else None
-        except (UnicodeDecodeError, msgspec.DecodeError) as error:  # It depends on msgspec's version.
+        except (UnicodeDecodeError, msgspec.DecodeError) as error:  # The exception type depends on msgspec's version.
             interruptions.pass_on(error)
             return None
 

@@ -1,4 +1,4 @@
-"""A connection to one node, for asyncio. It carries the requests of `dbaccessor.dqlite.protocol.base_connection`."""
+"""The asyncio driver for `dbaccessor.dqlite.protocol.base_connection`: a connection to one node."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ SLOW_SECONDS = 0.3
 
 # The size of the receive buffer. Most responses are far smaller, and a larger one takes several reads.
 _BUFFER_BYTES = 16 * 1024
-# How many bytes may be unread while no caller waits. Beyond that, `Inbox` stops reading, and the node has to wait.
+# The limit on unread bytes while no caller is waiting. Beyond it, `Inbox` stops reading to apply backpressure.
 _UNREAD_BYTES = 256 * 1024
 
 
@@ -66,7 +66,7 @@ class Connection(BaseConnection):
 
     @property
     def waiting(self) -> bool:
-        """Return whether a request still waits for its response."""
+        """Return whether a request is still waiting for its response."""
         return self._reservation.locked() and self.usable
 
     def check_result_size(self) -> None:
@@ -89,16 +89,16 @@ class Connection(BaseConnection):
         else:
             if self._socket is not None and self._pid == os.getpid():
                 transports.stop_sending(self._socket.fileno())  # A forked child's copy must not keep the write lock.
-            # Abort, because the transport's close() waits until all bytes are sent: for ever, if the node is frozen.
+            # Abort, because the transport's close() waits until all bytes are sent: forever, if the node is frozen.
             transports.abort(self._writer.transport)
         interrupts.abandon(self._token, self._loop)  # If the node is in another process, its proxy does this.
 
     async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
         seconds = self._deadline_seconds if deadline_seconds is None else deadline_seconds
-        until = self._loop.time() + seconds
+        deadline = self._loop.time() + seconds
         try:
             # If the deadline passes during this wait, nothing was sent, and the connection stays usable.
-            async with asyncio.timeout_at(until) if self._reservation.locked() else contextlib.nullcontext():
+            async with asyncio.timeout_at(deadline) if self._reservation.locked() else contextlib.nullcontext():
                 await self._reservation.acquire()
         except TimeoutError as error:
             raise errors.NotReady(f"the connection was busy for {seconds:g} s") from error
@@ -106,7 +106,7 @@ class Connection(BaseConnection):
             self.close()
         self._seconds = seconds
         # This runs for every request, so use plain timers: they cost a third of what asyncio.timeout costs.
-        self._timers = self._loop.call_later(SLOW_SECONDS, self.on_slow), self._loop.call_at(until, self._end_late)
+        self._timers = self._loop.call_later(SLOW_SECONDS, self.on_slow), self._loop.call_at(deadline, self._time_out)
 
     def now(self) -> float:
         return self._loop.time()
@@ -119,7 +119,7 @@ class Connection(BaseConnection):
     def explain(self, error: Exception) -> str:
         return f"no response within {self._seconds:g} s" if self.is_late else super().explain(error)
 
-    def _end_late(self) -> None:
+    def _time_out(self) -> None:
         self.is_late = True
         self.close()
 
@@ -163,7 +163,7 @@ class Inbox(asyncio.BufferedProtocol):
             self.ended = reader.exception() or EOFError("the node closed the connection")
 
     async def news(self) -> None:
-        """Resume reading if it was paused. Then wait until bytes arrive, the connection ends, or `wake` is called."""
+        """Resume reading if it was paused. Then wait until bytes arrive, the connection closes, or `wake` is called."""
         if self._paused:
             self._paused = False
             self._transport.resume_reading()

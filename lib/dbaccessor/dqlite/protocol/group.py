@@ -1,8 +1,8 @@
 """Runs the writes of several callers in one round trip, within an open transaction. No I/O.
 
-The node runs each request even if an earlier one has failed. So each write gets a savepoint, and a failed write is
-taken back together with those behind it. If a failure ends the transaction, the next savepoint begins another one, so
-the following write cannot commit by itself.
+The node runs each request even if an earlier one has failed. Each write therefore gets a savepoint, and a failed write
+is rolled back together with those that follow it. If a failure ends the transaction, the next savepoint begins a new
+one, so the following write cannot autocommit.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.wide_rows import Width
 
-# The node's function fails with VIOLATED while a deferred foreign key is violated, which a later write could hide. It
-# also resets `last_insert_rowid()` for the next caller.
+# The node's function fails with VIOLATED while a deferred foreign key is violated, because a later write could hide the
+# violation. It also resets `last_insert_rowid()` for the next caller.
 CHECK_FUNCTION: Final = "ha_controller_check_deferred"
 VIOLATED: Final = "FOREIGN KEY constraint failed"
 _SQLITE_MISMATCH: Final = 20
-# A write would get these errors in a transaction of its own too. Others, such as a limit, may be due to the group.
+# Errors that a write would also get in its own transaction. Others, such as exceeding a limit, may be due to the group.
 _OWN_ERRORS: Final = (errors.ERROR, errors.CONSTRAINT, _SQLITE_MISMATCH)
 
-# Each savepoint has a name of its own, so that ROLLBACK TO fails if its transaction has ended.
+# Each savepoint has a unique name, so that ROLLBACK TO fails if its transaction has ended.
 _numbers = itertools.count()
 
 
-class _Answers(NamedTuple):
-    """The node's answers to the three requests for one write."""
+class _Responses(NamedTuple):
+    """The node's responses to the three requests that make up one write."""
 
     savepoint: wire.Response
     outcome: Result | errors.DbAccessorError
@@ -40,14 +40,15 @@ class _Answers(NamedTuple):
 
 
 def fits(statement: Statement) -> bool:
-    """Return whether a statement that `counts_rows` can run in a group. OR ROLLBACK would undo the others."""
+    """Return whether a statement that `counts_rows` can run in a group. OR ROLLBACK would undo the other writes."""
     return statement.width is Width.FITS and "rollback" not in statement.sql.lower()
 
 
 async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float) -> list[Result | errors.Refused]:
-    """Return the outcomes up to the first error. That write and those behind it have changed nothing.
+    """Run the writes and return their outcomes, up to and including the first error.
 
-    After any exception, the transaction must be rolled back. Only after Indefinite may one of these writes be stored.
+    The failed write and those after it have no effect. After any exception, the transaction must be rolled back. Only
+    after Indefinite may one of these writes have been committed.
     """
     if not connection.earlier_rowid.can_clear:
         raise errors.Refused("a node older than 0.5.0 would report another caller's rowid")
@@ -60,19 +61,19 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
     async with connection.conversation(False, seconds):
         connection.queries_behind = True
         connection.send(requests)
-        answers = [await _read_answers(connection, call) for call in calls]
+        all_responses = [await _read_responses(connection, call) for call in calls]
         connection.queries_behind = False
-    _require_savepoints(answers)
+    _require_savepoints(all_responses)
     outcomes: list[Result | errors.Refused] = []
-    for savepoint, answer in zip(savepoints, answers, strict=True):
-        outcomes.append(_outcome_of(answer))
+    for savepoint, responses in zip(savepoints, all_responses, strict=True):
+        outcomes.append(_outcome_of(responses))
         if isinstance(outcomes[-1], errors.Refused):
             await connection.ask(_request(f"ROLLBACK TO {savepoint}"), wire.Result, seconds)
             break
     return outcomes
 
 
-async def _read_answers(connection: BaseConnection, call: Call) -> _Answers:
+async def _read_responses(connection: BaseConnection, call: Call) -> _Responses:
     savepoint = await connection.receive()
     outcome: Result | errors.DbAccessorError
     try:
@@ -81,18 +82,18 @@ async def _read_answers(connection: BaseConnection, call: Call) -> _Answers:
         if not connection.usable:
             raise
         outcome = error
-    return _Answers(savepoint, outcome, await connection.receive())
+    return _Responses(savepoint, outcome, await connection.receive())
 
 
-def _require_savepoints(answers: Sequence[_Answers]) -> None:
-    for savepoint, outcome, _ in answers:
+def _require_savepoints(all_responses: Sequence[_Responses]) -> None:
+    for savepoint, outcome, _ in all_responses:
         if isinstance(savepoint, wire.Failure) and isinstance(outcome, Result):
             raise errors.Indefinite(f"a write may have run outside its transaction: {savepoint.message}")
 
 
-def _outcome_of(answers: _Answers) -> Result | errors.Refused:
+def _outcome_of(responses: _Responses) -> Result | errors.Refused:
     """Return the outcome that the write would have had alone. Raises DbAccessorError if that is not certain."""
-    _, outcome, check = answers
+    _, outcome, check = responses
     if not isinstance(outcome, Result):
         if (
             isinstance(outcome, errors.Refused)

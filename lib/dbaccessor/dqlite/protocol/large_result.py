@@ -1,7 +1,7 @@
-"""Keeps a large result of the leader in a temporary file, so that it does not fill the program's memory.
+"""Spools a large query result to a temporary file, so that it does not exhaust the program's memory.
 
-A caller cannot take the rows as they arrive: until the last one, the query can still fail, and it is not confirmed.
-A slow caller would also hold the query's read lock, which blocks checkpoints.
+Rows cannot be streamed to the caller, because the query can still fail, and is unconfirmed, until the last row has
+arrived. A slow caller would also hold the query's read lock, which blocks checkpoints.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from dbaccessor.support import interruptions
 
 Part = tuple[tuple[Any, ...], ...]
 
-# So much of a result, as it is on the wire, stays in memory. Python's objects take several times as much.
+# How much of a result stays in memory, measured on the wire. The Python objects are several times larger.
 MEMORY_BYTES = 8 << 20
-# A member may need the same disk. Below this, and without a temporary directory, the rows stay in memory.
+# A member may share the disk. With less free space than this, or without a temporary directory, rows stay in memory.
 _MIN_FREE_BYTES = 2 << 30
 
 
 class Spool:
     """Stores the parts of one result: the first `memory_bytes` in memory, and the rest in a temporary file.
 
-    The file has no name. It is closed by `clear`, or when this object is dropped.
+    The file is anonymous. It is closed by `clear`, or when this object is garbage-collected.
     """
 
     def __init__(self, memory_bytes: int = 0) -> None:
@@ -42,7 +42,7 @@ class Spool:
         self._file: IO[bytes] | None = None
 
     def add(self, part: Part) -> None:
-        """Append a part. Raises Refused: the earlier parts can then still be read, but none may be added."""
+        """Append a part. Raises Refused, after which the earlier parts remain readable but no more may be added."""
         data = pickle.dumps(part)
         self._total_bytes += len(data)
         if self._total_bytes <= self._memory_bytes:
@@ -50,14 +50,14 @@ class Spool:
             return
         try:
             self._write(data)
-        except OSError as error:  # A connection would take it for its own failure, and the query would be repeated.
+        except OSError as error:  # A connection would mistake this for its own failure and retry the query.
             interruptions.pass_on(error)
-            place = tempfile.tempdir or "TMPDIR"  # `gettempdir` fails if there is none.
-            raise errors.Refused(f"cannot store the result in {place}: {error.strerror}") from error
+            directory = tempfile.tempdir or "TMPDIR"  # `gettempdir` fails if there is none.
+            raise errors.Refused(f"cannot store the result in {directory}: {error.strerror}") from error
         self._sizes_in_file.append(len(data))
 
     def read(self) -> Iterator[Part]:
-        """Yield all parts. Each call has its own position."""
+        """Yield all parts. Each call returns an independent iterator."""
         yield from map(pickle.loads, self._in_memory)
         offset = 0
         for size in self._sizes_in_file:
@@ -104,7 +104,7 @@ class Collector:
     def __init__(self) -> None:
         self._first: list[Part] = []
         self._spool: Spool | None = None
-        self._last: list[Part] = []  # The parts from the first one for which there was no room.
+        self._last: list[Part] = []  # The first part that did not fit on disk, and all later ones.
 
     def add(self, part: Part, received_bytes: int) -> None:
         """Append a part. `received_bytes` is the size of the result so far."""

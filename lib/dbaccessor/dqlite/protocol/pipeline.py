@@ -1,4 +1,4 @@
-"""Sends one statement with the requests around it that give its result the right columns. No I/O.
+"""Surrounds a statement with the requests that ensure that its result has the right columns. No I/O.
 
 Each connection of the node compiles statements with its cached schema. SQLite notices another connection's migration
 only when a statement opens a table. That is too late in three cases:
@@ -7,10 +7,10 @@ only when a statement opens a table. That is too late in three cases:
 - The statement does not compile with the old schema, for example an INSERT with a value for a new column.
 - The statement opens no table, like most pragmas, or the query of a view of constants.
 
-So REFRESH goes before a statement, in the same round trip. Within a transaction, the schema then stays as it is.
-A write transaction refreshes it in the request that takes the write lock, which saves a response.
-For the same reason, a query only carries the mark REFRESHES if the node knows that.
-Outside a transaction, a query whose columns depend on the schema runs between HOLD and RELEASE.
+REFRESH is therefore sent before the statement, in the same round trip. Within a transaction, the schema then stays
+fixed. To save a response, a write transaction refreshes the schema in the request that takes the write lock, and a
+query carries the REFRESHES mark instead if the node supports it. Outside a transaction, a query whose columns depend on
+the schema runs between HOLD and RELEASE.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ Requests = tuple[bytes, ...]
 
 
 def _requests(*statements: str) -> Requests:
-    """Each statement gets its own request. In a request with several, libdqlite would wait for an open writer."""
+    """Encode each statement as a separate request. libdqlite would make a combined one wait for an open writer."""
     return tuple(wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, sql))) for sql in statements)
 
 
@@ -77,16 +77,18 @@ async def run_between(
         before = ()
     request = plan.request if isinstance(plan, _Plan) else b""
     rowid_query = earlier_rowid.query_before(call.statement) if call.statement.wants_own_rowid else b""
-    # The types come last: if their query failed and ended the transaction, a write behind it would commit by itself.
-    types = encode_query(wide_rows.TYPES_QUERY, (call.sql,)) if call.statement.wants_types else b""
+    # The types query comes last. If it failed and ended the transaction, a write after it would autocommit.
+    types_query = encode_query(wide_rows.TYPES_QUERY, (call.sql,)) if call.statement.wants_types else b""
     # The node lists the members first, and then runs the query, which fails if the node has stepped down.
-    connection.send((b"" if sent is None else _MEMBERS) + b"".join(before) + rowid_query + request + types + after)
+    connection.send(
+        (b"" if sent is None else _MEMBERS) + b"".join(before) + rowid_query + request + types_query + after
+    )
     members: tuple[Member, ...] = ()
     if sent is not None:
         sent()
         members = connection.expect(await connection.receive(), wire.Members, changes=False).members
     await _read_success(connection, before)
-    rowid_answer = (await connection.read_rows()).scalar() if rowid_query else None
+    rowid_value = (await connection.read_rows()).scalar() if rowid_query else None
     outcome: Result | errors.DbAccessorError
     try:
         outcome = await connection.read_result(call.statement, plan.columns, sink) if isinstance(plan, _Plan) else plan
@@ -95,22 +97,22 @@ async def run_between(
             raise
         outcome = nul_text.explain(error)
     if rowid_query and isinstance(outcome, Result):
-        outcome = earlier_rowid.correct(outcome, rowid_answer)
-    if types:
+        outcome = earlier_rowid.correct(outcome, rowid_value)
+    if types_query:
         outcome = await _read_types(connection, outcome)
-    if after and not isinstance(released := await connection.receive(), wire.Result):
-        result_of(outcome)  # An error that has ended the transaction says more than "no such savepoint".
-        connection.expect(released, wire.Result, changes=False)
+    if after and not isinstance(release_response := await connection.receive(), wire.Result):
+        result_of(outcome)  # The error that ended the transaction is more useful than "no such savepoint".
+        connection.expect(release_response, wire.Result, changes=False)
     return outcome, members
 
 
 async def _read_types(
     connection: WireConnection, outcome: Result | errors.DbAccessorError
 ) -> Result | errors.DbAccessorError:
-    """Read the answer to TYPES_QUERY, and add it to the statement's result."""
+    """Read the response to TYPES_QUERY, and add it to the statement's result."""
     rows: list[tuple[Any, ...]] = []  # Without a sink, this row would count as a part of a large result.
-    is_answered = await read_description(connection, rows.extend) is not None
-    if not is_answered or not isinstance(outcome, Result):
+    has_types = await read_description(connection, rows.extend) is not None
+    if not has_types or not isinstance(outcome, Result):
         return outcome
     return TypedResult(outcome.last_insert_id, outcome.rows_affected, outcome.returned, wide_rows.decode(rows[0][0]))
 
@@ -135,7 +137,7 @@ async def _plan(connection: WireConnection, before: Requests, call: Call) -> _Pl
 
 
 async def read_description(connection: WireConnection, sink: Sink | None = None) -> Rows | None:
-    """Return the answer to a query of `wide_rows`. None from a node of an earlier version, which lacks that."""
+    """Return the result of a `wide_rows` query, or None if the node is too old to have the function."""
     try:
         return await connection.read_rows(sink)
     except errors.Refused as error:
@@ -159,6 +161,7 @@ def narrow(statement: Statement, names: Rows | None) -> tuple[str, tuple[str, ..
 
 
 def result_of(outcome: Result | errors.DbAccessorError) -> Result:
+    """Return `outcome` if it is a result, and raise it if it is an error."""
     if isinstance(outcome, errors.DbAccessorError):
         raise outcome
     return outcome

@@ -1,4 +1,4 @@
-"""The results of a node: what a statement changed, and the rows of a query, which come in parts."""
+"""Result types: what a statement changed, and the rows that a query returned."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from dbaccessor.sql.statements import Statement
 MAX_RESULT_BYTES = 64 << 20
 NO_ROWS = Rows((), ())
 
-# libdqlite 1.18.1 answers a query without columns with this failure message, although it has executed the query.
+# libdqlite 1.18.1 responds to a query without columns with this failure message, although it has executed the query.
 NO_COLUMNS = "not an error"
 
 
 @dataclass(slots=True)
 class Rowid:
-    """What a Result keeps for `last_insert_id`. A replay may change the value until the program has read it."""
+    """The mutable value behind `Result.last_insert_id`. A replay may change it until the program has read it."""
 
     value: int | None
     is_read: bool = field(default=False, compare=False)
     is_absent: bool = field(default=False, compare=False)
-    """Whether a cursor shows None after this statement, and not the id of the connection's last insert."""
+    """Whether a cursor reports None after this statement, instead of the id of the connection's last insert."""
 
 
 @dataclass(frozen=True)
@@ -56,12 +56,12 @@ class Result:
         self._rowid.is_read = True
         return self._rowid.value
 
-    def _keep_rowid(self, value: int | None) -> None:
+    def _store_rowid(self, value: int | None) -> None:
         self.__dict__["rowid"] = Rowid(value)
 
 
-# Set afterwards, so that it stays a field of the dataclass.
-Result.last_insert_id = property(Result._read_rowid, Result._keep_rowid)  # type: ignore[assignment]
+# Assigned after the class is created, so that `last_insert_id` remains a dataclass field.
+Result.last_insert_id = property(Result._read_rowid, Result._store_rowid)  # type: ignore[assignment]
 
 
 @dataclass(frozen=True)
@@ -71,5 +71,5 @@ class TypedResult(Result):
     declared_types: tuple[str, ...] = ()
 
 
-# Takes the rows of one part.
+# A callback that receives the rows of one response part.
 Sink = Callable[[tuple[tuple[Value, ...], ...]], None]

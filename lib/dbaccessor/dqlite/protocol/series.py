@@ -1,7 +1,7 @@
-"""Runs one write with many sets of values in two round trips, within an open transaction. No I/O.
+"""Runs one write with many parameter sets in two round trips, within an open transaction. No I/O.
 
-The node runs each request even if an earlier one has failed. So the series runs within a savepoint, which takes all of
-it back after a failure. The caller then runs the writes one by one, and stops at the one that fails.
+The node runs each request even if an earlier one has failed. The series therefore runs in a savepoint, which is rolled
+back after a failure. The caller then runs the writes one by one, and stops at the one that fails.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from dbaccessor.sql.statements import Statement
 if TYPE_CHECKING:  # A job imports this module through the DB-API, and has no connection to a node.
     from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 
-# The node's answers to so many requests fit into the sockets' buffers, so neither side waits for the other to read.
+# The responses to this many requests fit in the socket buffers, so neither side blocks waiting for the other to read.
 MAX_CALLS: Final = 250
 MAX_BYTES: Final = 1 << 20
 
 _ROW: Final = "ha_controller_row"
-# A failure may end the transaction, and a later write would then commit by itself. But the node stops a request at its
-# first error, and this RELEASE fails without the transaction. Nothing follows the write, because the node reports the
-# counts at the end of a request, and a full-text index changes them at each savepoint.
+# A failure may end the transaction, and a later write would then autocommit. But the node stops a request at its first
+# error, and this RELEASE fails without the transaction. Nothing follows the write, because the node reports the counts
+# at the end of a request, and a full-text index changes them at each savepoint.
 _GUARD: Final = f"RELEASE {_ROW}; SAVEPOINT {_ROW}"
 _BEGIN: Final = f"SAVEPOINT ha_controller_series; SAVEPOINT {_ROW}"
 _KEEP: Final = "RELEASE ha_controller_series"
@@ -34,31 +34,31 @@ _TAKE_BACK: Final = f"ROLLBACK TO ha_controller_series; {_KEEP}"
 
 
 def fits(statement: Statement) -> bool:
-    """Return whether the statement can run as a series. Under OR ROLLBACK, a row behind a failing one must not run."""
+    """Return whether the statement can run as a series. With OR ROLLBACK, no row may run after a failed one."""
     return statement.counts_rows and not statement.returning and "rollback" not in statement.sql.lower()
 
 
 async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float) -> list[Result] | None:
-    """Return the result of each call, or None if nothing was changed. The calls have one statement, which `fits`.
+    """Return the result of each call, or None if nothing was changed. All calls share a statement that `fits`.
 
     Each call may take `seconds`. After any exception, the transaction must be rolled back.
     """
     statement = calls[0].statement
-    found = tokens.split(statement.sql)
-    guarded = f"{_GUARD}; {statement.sql[found[0].start : found[-1].end]}"
-    requests = b"".join(_request(guarded, call.params) for call in calls)
+    sql_tokens = tokens.split(statement.sql)
+    guarded_sql = f"{_GUARD}; {statement.sql[sql_tokens[0].start : sql_tokens[-1].end]}"
+    requests = b"".join(_request(guarded_sql, call.params) for call in calls)
     async with connection.conversation(False, seconds, is_statement=True):
         try:
             connection.send(_request(_BEGIN) + requests)
             connection.expect(await connection.receive(), wire.Result, changes=False)
             results, failure = await _read_results(connection, calls, seconds)
             connection.send(_request(_KEEP if failure is None else _TAKE_BACK))
-            end = await connection.receive()
+            final_response = await connection.receive()
         except BaseException:
-            connection.close()  # Answers may be pending.
+            connection.close()  # Responses may still be pending.
             raise
-        if isinstance(end, wire.Failure):  # A write has ended the transaction.
-            connection.expect(failure or end, wire.Result, changes=False)
+        if isinstance(final_response, wire.Failure):  # A write has ended the transaction.
+            connection.expect(failure or final_response, wire.Result, changes=False)
     return results if failure is None else None
 
 
@@ -69,12 +69,12 @@ async def _read_results(
     results = []
     failure = None
     for call in calls:
-        answer = await connection.receive()
+        response = await connection.receive()
         connection.note_progress(seconds)
-        if not isinstance(answer, wire.Failure) or errors.spoils_connection(answer.code):
-            results.append(Result.of(call.statement, connection.expect(answer, wire.Result, changes=False)))
-        elif failure is None or _ROW not in answer.message:
-            failure = answer
+        if not isinstance(response, wire.Failure) or errors.spoils_connection(response.code):
+            results.append(Result.of(call.statement, connection.expect(response, wire.Result, changes=False)))
+        elif failure is None or _ROW not in response.message:
+            failure = response
     return results, failure
 
 

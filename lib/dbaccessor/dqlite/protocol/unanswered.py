@@ -1,7 +1,6 @@
-"""Finds out what a client waits for, and whether it has a transaction, from the bytes between client and node.
+"""Tracks a client's pending requests and transaction state by observing its traffic with the node.
 
-A client may send several requests at once, so this module counts them and their responses
-(`dbaccessor.dqlite.protocol.wire`).
+A client may pipeline requests, so this module counts requests and responses (`dbaccessor.dqlite.protocol.wire`).
 """
 
 from __future__ import annotations
@@ -18,9 +17,9 @@ _MORE = 0xEE
 # The start of a read-only transaction, which has no mark. Clients send it alone.
 _BEGIN = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, "BEGIN")))
 _DEFERRED = b"FOREIGN KEY constraint failed"
-# A client repeats a quicker statement on the next leader. It does not repeat one that has taken three times as long.
+# A client resends a faster statement to the next leader, but not one that has run three times this long.
 _SLOW_SECONDS = 0.5
-# The asyncio client names no limit. This is the default deadline of its transactions.
+# The asyncio client does not send a limit, so this is its default transaction deadline.
 _BUSY_LIMIT_SECONDS = 10
 
 
@@ -34,23 +33,23 @@ class Activity(enum.Enum):
 
 
 class PendingResponses:
-    """Follows the requests and responses on one connection of a client. `clock` is the event loop's."""
+    """Tracks the requests and responses on one client connection. `clock` is the event loop's clock."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._count = 0
-        self._moved = clock()
+        self._active_at = clock()
         self._requests = _Messages(len(wire.HELLO))
-        self._answers = _Messages(0)
+        self._responses = _Messages(0)
         # The time at which the client asked for the write lock. None if it has not asked, or has released the lock.
-        self._locks_since: float | None = None
-        self._shares_since: float | None = None  # The same for a write that shares a commit.
+        self._lock_requested_at: float | None = None
+        self._share_requested_at: float | None = None  # The same for a write that shares a commit.
         self.holds_lock = False
         self.busy_limit_seconds = _BUSY_LIMIT_SECONDS
-        self.has_just_begun = False  # Whether the latest bytes of the node have completed the answer to a BEGIN.
+        self.has_just_begun = False  # Whether the node's latest bytes completed the response to a BEGIN.
         self.asks_for_grant = False  # Whether a query with the mark ASKS_FOR_GRANT has followed the latest BEGIN.
-        self._held_lock = False  # Before the latest COMMIT or ROLLBACK.
-        self._asked_at = self._moved
+        self._held_lock = False  # The value of `holds_lock` before the latest COMMIT or ROLLBACK.
+        self._asked_at = self._active_at
         self._transaction = Activity.IDLE
         self._beginning: Activity | None = None  # The transaction that an unanswered BEGIN asks for.
 
@@ -65,21 +64,21 @@ class PendingResponses:
     @property
     def idle_seconds(self) -> float:
         """Return how long both sides have been silent, but 0 as long as the client may be waiting for a response."""
-        if self._count or self._requests.lost or self._answers.lost:
+        if self._count or self._requests.lost or self._responses.lost:
             return 0.0
-        return self._clock() - self._moved
+        return self._clock() - self._active_at
 
     @property
     def lock_wait_seconds(self) -> float:
         """Return how long the client has been waiting for the write lock of its database, 0 if it does not wait."""
-        if self._shares_since is not None:
-            return self._clock() - self._shares_since
-        return 0.0 if self._locks_since is None or self.holds_lock else self._clock() - self._locks_since
+        if self._share_requested_at is not None:
+            return self._clock() - self._share_requested_at
+        return 0.0 if self._lock_requested_at is None or self.holds_lock else self._clock() - self._lock_requested_at
 
     def asked(self, data: memoryview) -> None:
-        """Take the client's next bytes, in pieces of any size."""
-        self._moved = self._clock()
-        self._asked_at = self._moved
+        """Process the next bytes from the client, in chunks of any size."""
+        self._active_at = self._clock()
+        self._asked_at = self._active_at
         for _, _, mark in self._requests.feed(data):
             self._count += 1
             if not mark:
@@ -87,7 +86,7 @@ class PendingResponses:
                     self._beginning = Activity.READING
                     self.asks_for_grant = False
             elif mark == wire.UNLOCKS:
-                self._locks_since = None
+                self._lock_requested_at = None
                 self._held_lock = self.holds_lock
                 self.holds_lock = False
                 self._beginning = None
@@ -95,22 +94,23 @@ class PendingResponses:
             elif mark == wire.LOCKS:
                 self._beginning = Activity.WRITING
                 self.asks_for_grant = False
-                if self._locks_since is None:
-                    self._locks_since = self._moved
+                if self._lock_requested_at is None:
+                    self._lock_requested_at = self._active_at
             elif mark == wire.ASKS_FOR_GRANT:
                 self.asks_for_grant = True
             elif mark == wire.SHARES:
-                self._shares_since = self._moved
+                self._share_requested_at = self._active_at
             elif mark & wire.BUSY_LIMIT:
                 self.busy_limit_seconds = mark - wire.BUSY_LIMIT
 
     def answered(self, data: memoryview) -> None:
-        self._moved = self._clock()
+        """Process the next bytes from the node, in chunks of any size."""
+        self._active_at = self._clock()
         self.has_just_begun = False
-        for kind, last, _ in self._answers.feed(data):
-            self._count -= kind != _ROWS or last != _MORE
+        for kind, last_byte, _ in self._responses.feed(data):
+            self._count -= kind != _ROWS or last_byte != _MORE
             if not self._count:
-                self._shares_since = None
+                self._share_requested_at = None
             if self._beginning is not None:
                 if kind != _FAILURE:
                     is_waiting = not self._count or self.asks_for_grant
@@ -119,13 +119,13 @@ class PendingResponses:
                     self._transaction = self._beginning
                 self._beginning = None
             elif not self._count and self._transaction is Activity.ENDING:
-                # After a COMMIT that a deferred constraint has refused, the transaction goes on.
+                # The transaction stays open if COMMIT fails on a deferred constraint.
                 self.holds_lock = kind == _FAILURE and self._held_lock and _DEFERRED in data.tobytes()
                 self._transaction = Activity.WRITING if self.holds_lock else Activity.IDLE
 
     def restart_idle_clock(self) -> None:
         """Reset `idle_seconds` to 0. Also call this while the client is still reading a response: it is not idle."""
-        self._moved = self._clock()
+        self._active_at = self._clock()
 
 
 class _Messages:
@@ -136,25 +136,25 @@ class _Messages:
         self._skip = skip
         self._kind: int | None = None
         self._mark = 0
-        self._held = b""  # The beginning of a header.
+        self._partial_header = b""
 
     def feed(self, data: memoryview) -> list[tuple[int, int, int]]:
         """Return (type, last byte, `Request.mark`) for each message that ends in `data`."""
-        if self._held:
-            data = memoryview(self._held + data)
-            self._held = b""
-        ended = []
+        if self._partial_header:
+            data = memoryview(self._partial_header + data)
+            self._partial_header = b""
+        messages = []
         size = len(data)
-        end = self._skip  # Where the present message ends in `data`.
+        end = self._skip  # Where the current message ends in `data`.
         while end <= size and not self.lost:
             if end and self._kind is not None:
-                ended.append((self._kind, data[end - 1], self._mark))
+                messages.append((self._kind, data[end - 1], self._mark))
             if size - end < wire.HEADER.size:
-                self._held = data[end:].tobytes()
+                self._partial_header = data[end:].tobytes()
                 end = size
                 break
             words, self._kind, _schema, self._mark = wire.HEADER.unpack_from(data, end)
             self.lost = not words
             end += wire.HEADER.size + 8 * words
         self._skip = end - size
-        return ended
+        return messages

@@ -1,8 +1,8 @@
 """Encodes requests and decodes responses of Dqlite's client protocol, version 1. No I/O.
 
-A connection begins with HELLO, which the node does not answer. Every later message has a header (the body's length in
-words of 8 bytes, the type and the schema) and a body. The node answers each request with one message, except a query:
-its rows may arrive in several messages, of which the last one is marked as done.
+A connection begins with HELLO, which the node does not respond to. Every later message has a header (the body's length
+in words of 8 bytes, the type and the schema) and a body. The node responds to each request with one message, except a
+query: its rows may arrive in several messages, of which the last one is marked as done.
 """
 
 from __future__ import annotations
@@ -32,19 +32,19 @@ HEADER: Final = struct.Struct("<IBBH")
 _ROWS_DONE: Final = b"\xff" * WORD
 _ROWS_MORE: Final = b"\xee" * WORD
 
-_MAX_KNOWN = 4096  # Encoded statements are cached only up to this many characters.
+_MAX_CACHED_CHARACTERS = 4096  # Encoded statements are cached only up to this many characters.
 # A request with more parameters than this uses schema 1, which stores their count in four bytes instead of one.
 _MAX_SHORT_PARAMETERS = 255
 
-# Values of `Request.mark`. libdqlite ignores this field. The leader's proxy learns from it that a client asks for the
-# write lock of its database, or releases this lock.
+# Values of `Request.mark`. libdqlite ignores this field. The leader's proxy uses it to see when a client requests or
+# releases its database's write lock.
 LOCKS: Final = 1
 UNLOCKS: Final = 2
-# This marks the query behind LOCKS with which a client learns the leader's state, to run a transaction on its replica.
+# Marks the query after LOCKS that fetches the leader's state, so that the client can run a transaction on its replica.
 ASKS_FOR_GRANT: Final = 3
 SHARES: Final = 4  # The request waits for the lock, and has released it when it is answered.
-REFRESHES: Final = 5  # The engine loads the present schema before it compiles this query.
-# With this bit, the lower bits say for how many seconds a busy program may be silent in its transactions.
+REFRESHES: Final = 5  # The engine loads the current schema before it compiles this query.
+# If this bit is set, the lower bits give the number of seconds that a busy program may stay idle in a transaction.
 BUSY_LIMIT: Final = 0x8000
 
 
@@ -63,7 +63,7 @@ class RequestType(enum.IntEnum):
 
 
 class Request(NamedTuple):
-    """A message to a node. `fields` must not be empty, because a node never answers a request without a body."""
+    """A message to a node. `fields` must not be empty, because a node never responds to a request without a body."""
 
     type: RequestType
     fields: tuple[int | str, ...]
@@ -140,9 +140,9 @@ Response = Failure | Server | Members | Result | RowsPart | Empty
 
 def encode(request: Request) -> bytes:
     """Return the bytes of a request. Raises ProtocolError if a value cannot be sent or the request is too large."""
-    last = request.fields[-1]  # If a request has a statement, it is the last field.
-    known = isinstance(last, str) and len(last) <= _MAX_KNOWN
-    body = (_known_fields if known else _encode_fields)(*request.fields)
+    last_field = request.fields[-1]  # If a request has a statement, it is the last field.
+    is_cacheable = isinstance(last_field, str) and len(last_field) <= _MAX_CACHED_CHARACTERS
+    body = (_encode_fields_cached if is_cacheable else _encode_fields)(*request.fields)
     schema = 0
     if request.parameters:
         schema = int(len(request.parameters) > _MAX_SHORT_PARAMETERS)
@@ -164,7 +164,7 @@ def _encode_fields(*fields: int | str) -> bytes:
 
 
 # Programs repeat the same few statements, so their encoding is cached.
-_known_fields = functools.lru_cache(maxsize=256)(_encode_fields)
+_encode_fields_cached = functools.lru_cache(maxsize=256)(_encode_fields)
 
 
 class TooLarge(ProtocolError):
@@ -208,14 +208,14 @@ class Decoder:
 
 def _fields(body: bytes, *reads: Callable[[bytes, int], tuple[Any, int]]) -> list[Any]:
     """Read one field of the body with each function in `reads`. Raises ProtocolError if bytes are left over."""
-    found = []
+    fields = []
     offset = 0
     for read in reads:
         value, offset = read(body, offset)
-        found.append(value)
-    if left := len(body) - offset:
-        raise ProtocolError(f"the response has {left} trailing bytes")
-    return found
+        fields.append(value)
+    if trailing_bytes := len(body) - offset:
+        raise ProtocolError(f"the response has {trailing_bytes} trailing bytes")
+    return fields
 
 
 def _decode_failure(body: bytes) -> Failure:
@@ -256,7 +256,7 @@ def _decode_members(body: bytes) -> Members:
     return Members(tuple(members))
 
 
-# A program's statements report the same few counts again and again.
+# Cached, because a program's statements keep reporting the same few counts.
 @functools.lru_cache(maxsize=8)
 def _decode_result(body: bytes) -> Result:
     return Result(*_fields(body, i64_at, u64_at))
@@ -293,8 +293,8 @@ def _decode_rows(body: bytes) -> RowsPart:
             value, offset = read(body, offset)
             row.append(value)
         rows.append(tuple(row))
-    if left := len(body) - offset - WORD:
-        raise ProtocolError(f"the response has {left} trailing bytes")
+    if trailing_bytes := len(body) - offset - WORD:
+        raise ProtocolError(f"the response has {trailing_bytes} trailing bytes")
     return RowsPart(tuple(columns), tuple(rows), marker == _ROWS_DONE)
 
 

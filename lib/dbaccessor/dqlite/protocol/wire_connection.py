@@ -1,7 +1,7 @@
-"""Pairs the requests on one connection with their responses. No I/O: a driver carries the bytes.
+"""Pairs the requests on one connection with their responses. A driver does the I/O.
 
-A passed deadline, a lost connection, an invalid response or any exception of the caller leaves the connection in an
-unknown state. It then closes for good. The caller gets NotReady if the request could not have changed anything, and
+A timeout, a lost connection, an invalid response or any exception in the caller leaves the connection in an unknown
+state, so it is closed permanently. The caller gets NotReady if the request could not have changed anything, and
 Indefinite if it could.
 """
 
@@ -22,7 +22,7 @@ from dbaccessor.sql.statements import Kind, Statement
 # the write lock, so `expect` closes it.
 _ROWS_YIELDED = "rows yielded"
 
-# A statement that has run this long may be what has ended its leader. A wait for the write lock takes at most 1 s.
+# A statement that has run this long may have brought down the leader. Waiting for the write lock takes at most 1 s.
 SLOW_STATEMENT_SECONDS = 1.5
 
 _R = TypeVar("_R", bound=wire.Response)
@@ -39,18 +39,18 @@ class WireConnection:
 
     def __init__(self) -> None:
         self.usable = True  # Once it is False, it stays False.
-        self.is_late = False  # Whether a request's deadline has closed the connection.
+        self.is_late = False  # Whether the connection was closed because a request timed out.
         self.querying = False  # Whether the node may still have to send parts of a response.
-        self.queries_behind = False  # Whether queries are sent behind the present request.
-        self.asked_at = 0.0  # When the present request began.
-        self.led_at = 0.0  # The last moment at which the node is known to have led.
-        self.refreshes_schema = False  # Whether the node knows the mark REFRESHES.
+        self.queries_behind = False  # Whether queries are pipelined after the current request.
+        self.asked_at = 0.0  # When the current request began.
+        self.led_at = 0.0  # The last time at which the node is known to have been the leader.
+        self.refreshes_schema = False  # Whether the node supports the REFRESHES mark.
         self._only_reads = False
 
-    # A driver has the next six methods, and may replace the three after them.
+    # A driver must implement the next six methods, and may override the three after them.
 
     async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
-        """Wait until no other request is pending, and start the deadline. Close a connection that has ended."""
+        """Wait until no other request is pending, and start the deadline. Close the connection if the peer has."""
         raise NotImplementedError
 
     def now(self) -> float:
@@ -74,10 +74,10 @@ class WireConnection:
         return str(error) or type(error).__name__
 
     def check_result_size(self) -> None:
-        """Raise Refused if the rows that have arrived are too many to keep in memory."""
+        """Raise Refused if the rows received so far are too large to keep in memory."""
 
     def note_progress(self, deadline_seconds: float) -> None:
-        """Note that the node has answered one of several statements. A driver may give the next a new deadline."""
+        """Record that one of several statements has completed. A driver may give the next one a new deadline."""
         self.asked_at = self.led_at = self.now()
 
     def conversation(
@@ -113,24 +113,24 @@ class WireConnection:
         raise error
 
     async def read_rows(self, sink: Sink | None = None) -> Rows:
-        """Return all rows of the query that was sent. With `sink`, pass them to it instead, however many they are."""
+        """Return all rows of the query that was sent. With `sink`, pass them to it instead, with no size limit."""
         self.querying = True
         rows: list[tuple[Value, ...]] = []
         while True:
-            answer = await self.receive()
-            if isinstance(answer, wire.Failure) and answer.message == NO_COLUMNS:
+            response = await self.receive()
+            if isinstance(response, wire.Failure) and response.message == NO_COLUMNS:
                 self.querying = False
                 return NO_ROWS
-            if isinstance(answer, wire.Failure) and answer.code == errors.INTERRUPT:
-                answer = await self._find_cause(answer)
-            self.querying = isinstance(answer, wire.RowsPart) and not answer.done
-            part = self.expect(answer, wire.RowsPart, changes=False)
+            if isinstance(response, wire.Failure) and response.code == errors.INTERRUPT:
+                response = await self._find_cause(response)
+            self.querying = isinstance(response, wire.RowsPart) and not response.done
+            part = self.expect(response, wire.RowsPart, changes=False)
             (sink or rows.extend)(part.rows)
             if part.done:
                 return Rows(part.columns, tuple(rows))
             self.led_at = self.now()
             if not part.rows:
-                # If the column names do not fit into a page, the node repeats this empty part for ever.
+                # If the column names do not fit into a page, the node repeats this empty part forever.
                 self.querying = False
                 self.close()
                 raise wide_rows.too_long()
@@ -142,12 +142,12 @@ class WireConnection:
                     raise
 
     async def _find_cause(self, failure: wire.Failure) -> wire.Failure:
-        """Return READER_ENDED if the leader has ended this read, or else `failure`. Skips all pending responses."""
+        """Return READER_ENDED if the leader aborted this read, or else `failure`. Discards all pending responses."""
         if self._only_reads:
             self.send(encode_query(interrupts.ASK_CAUSE, ()) + encode(LEADER))
-            while not isinstance(answer := await self.receive(), wire.Server):
-                if isinstance(answer, wire.Failure) and answer.code == errors.READER_ENDED:
-                    failure = answer
+            while not isinstance(response := await self.receive(), wire.Server):
+                if isinstance(response, wire.Failure) and response.code == errors.READER_ENDED:
+                    failure = response
         return failure
 
     async def read_result(
@@ -174,7 +174,8 @@ class WireConnection:
 class _Conversation(NamedTuple):
     """The context manager of `WireConnection.conversation`.
 
-    A generator would not do. After an exception within contextlib, the garbage collector would end it much later.
+    This is not a generator, because after an exception inside contextlib, a generator would only be finalized much
+    later, by the garbage collector.
     """
 
     connection: WireConnection
@@ -187,7 +188,7 @@ class _Conversation(NamedTuple):
         self.connection.asked_at = self.connection.led_at = self.connection.now()
         if not self.connection.usable:
             self.connection.release()
-            # An answer can arrive together with its deadline, so the previous request may not have reported this.
+            # A response can arrive just as its deadline passes, so the previous request may not have reported this.
             cause = " because its previous request timed out" if self.connection.is_late else ""
             raise errors.NotReady(f"the connection is closed{cause}")
 
@@ -203,13 +204,13 @@ class _Conversation(NamedTuple):
     def _translate(self, error: Exception) -> errors.DbAccessorError:
         if isinstance(error, wire.TooLarge) and not self.changes:
             return errors.Refused(str(error))
-        kind = errors.Indefinite if self.changes else errors.NotReady
-        # A leader that is frozen or cut off does not say that it leads, so the wait for its successor does not count.
+        error_class = errors.Indefinite if self.changes else errors.NotReady
+        # A frozen or partitioned leader does not confirm its leadership, so the wait for its successor is not counted.
         ran_seconds = self.connection.led_at - self.connection.asked_at
         if self.is_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.connection.is_late:
-            return kind(
+            return error_class(
                 f"{self.connection.explain(error)}; the statement had been running for {ran_seconds:.0f} s and may be"
                 " the cause, so it was not resent to the next leader: check it before retrying",
                 code=errors.NOT_RESENT,
             )
-        return kind(self.connection.explain(error))
+        return error_class(self.connection.explain(error))

@@ -1,4 +1,4 @@
-"""Finds out from a data directory where raft's log ends, and in which term its node was.
+"""Reads the end of the raft log, and the node's last term, from a data directory.
 
 Stop the node before you call these functions, except for `last_entry_on_disk`, `closed_until` and `stored_term`. They
 cannot tell whether libdqlite will accept the directory: only starting the node shows that.
@@ -54,16 +54,16 @@ def _last_entry(directory: Path, listing: Listing) -> LastEntry:
     if name:
         with (directory / (name + file_format.META_SUFFIX)).open("rb", buffering=0) as file:
             file_format.is_known(directory / name, file_format.read_word(file.fileno(), 0))
-    _, last, newest = listing.closed[-1] if listing.closed else (0, 0, "")
+    _, last, newest_closed = listing.closed[-1] if listing.closed else (0, 0, "")
     index = last or snapshot.index
     term = 0
     for _, name in listing.opened:
-        count, newer = _entries_of(directory / name)
+        count, segment_term = _entries_of(directory / name)
         if count == 0:
             break  # The library created this segment and all later ones in advance.
-        index, term = index + count, newer
-    if term == 0 and newest:
-        _, term = _entries_of(directory / newest)
+        index, term = index + count, segment_term
+    if term == 0 and newest_closed:
+        _, term = _entries_of(directory / newest_closed)
     return max(LastEntry(term, index), snapshot, key=_position)
 
 
@@ -97,17 +97,17 @@ def _entries_of(path: Path) -> tuple[int, int]:
 def stored_term(directory: Path) -> int | None:
     """Return the newest term that this directory's node has been in, 0 if no node ever ran, None if unknown."""
     try:
-        found = file_format.metadata(directory).values()
+        records = file_format.metadata(directory).values()
     except OSError:
         return None
-    if not found:
+    if not records:
         return 0 if last_entry_on_disk(directory) == NO_ENTRY else None
-    return None if None in found else max(stored[1] for stored in found if stored)
+    return None if None in records else max(record[1] for record in records if record)
 
 
 @dataclass(frozen=True)
 class Log:
-    """Where a log begins and ends. `term` and `index` are those of the last entry that can be used, 0 if there is none.
+    """The extent of a log. `term` and `index` identify the last usable entry, and are 0 if there is none.
 
     `first` is the first index that exists as an entry and not only in a snapshot (0: none). `damage` names the damaged
     files, "" if there are none. `complete` is False if entries are known to be lost.
@@ -126,9 +126,9 @@ def read(directory: Path, closed: int = 0) -> Log:
     `closed` is an earlier result of `closed_until`, 0 if unknown. If the closed segments now end before this index, one
     is missing. The open segments are then ignored, because they do not follow the closed ones without a gap.
     """
-    kept = _choose(directory, closed)
-    first = kept.segments[0].first if kept.segments else 0
-    return Log(kept.term, kept.index, first, kept.damage, kept.complete)
+    usable = _choose(directory, closed)
+    first = usable.segments[0].first if usable.segments else 0
+    return Log(usable.term, usable.index, first, usable.damage, usable.complete)
 
 
 def cut(directory: Path, closed: int = 0) -> Log:
@@ -136,19 +136,19 @@ def cut(directory: Path, closed: int = 0) -> Log:
 
     Use this only on a copy, never on a member's own data, because it deletes entries and the vote.
     """
-    kept = _choose(directory, closed)
-    stored = (term for _, term in filter(None, file_format.metadata(directory).values()))
-    term = max(kept.snapshot.term, *(t for s in kept.segments for t in s.terms), *stored, 1)
-    names = {kept.snapshot.name, kept.snapshot.name + file_format.META_SUFFIX, *(s.name for s in kept.segments)}
+    usable = _choose(directory, closed)
+    stored_terms = (term for _, term in filter(None, file_format.metadata(directory).values()))
+    term = max(usable.snapshot.term, *(t for s in usable.segments for t in s.terms), *stored_terms, 1)
+    names = {usable.snapshot.name, usable.snapshot.name + file_format.META_SUFFIX, *(s.name for s in usable.segments)}
     for name in file_format.names(directory):
         if file_format.is_raft_file(name) and name not in names:
             (directory / name).unlink()
-    for segment in kept.segments:
+    for segment in usable.segments:
         os.truncate(directory / segment.name, segment.end)
         (directory / segment.name).rename(directory / f"{segment.first:016d}-{segment.readable:016d}")
-    if kept.index:
+    if usable.index:
         (directory / "metadata1").write_bytes(file_format.METADATA.pack(file_format.FORMAT, 1, term, 0))
-    return Log(kept.term, kept.index, kept.segments[0].first if kept.segments else 0)
+    return Log(usable.term, usable.index, usable.segments[0].first if usable.segments else 0)
 
 
 def _choose(directory: Path, closed: int) -> salvage.Kept:
@@ -171,8 +171,10 @@ def _read_segment(path: Path, first: int = 0, last: int = 0) -> Segment:
         word = file_format.read_word(fd, 0)
         if not word and not file_format.bytes_from(fd, 0):
             # libdqlite creates open segments full of zeros. So only a closed segment or a 0-byte file is damaged.
-            missing = last or not os.fstat(fd).st_size
-            return Segment(path.name, first, last, damage=f"{path.name} is empty" if missing else "", torn=not last)
+            is_truncated = last or not os.fstat(fd).st_size
+            return Segment(
+                path.name, first, last, damage=f"{path.name} is empty" if is_truncated else "", torn=not last
+            )
         if not file_format.is_known(path, word):
             return Segment(path.name, first, last, damage=f"{path.name} does not have a valid segment header")
         terms: list[int] = []
@@ -186,8 +188,8 @@ def _read_segment(path: Path, first: int = 0, last: int = 0) -> Segment:
         damage = ""
         if os.pread(fd, 2 * file_format.WORD.size, end).strip(b"\0"):
             damage = f"{path.name} is damaged after entry {len(terms)}"
-        elif rest := file_format.bytes_from(fd, end):
-            damage = f"{path.name} has {rest} trailing bytes"
+        elif trailing_bytes := file_format.bytes_from(fd, end):
+            damage = f"{path.name} has {trailing_bytes} trailing bytes"
         torn = not last and not file_format.is_cut_off(fd, end)
     expected = last - first + 1
     if last and len(terms) != expected:
@@ -198,16 +200,16 @@ def _read_segment(path: Path, first: int = 0, last: int = 0) -> Segment:
 
 
 def metadata_damage(directory: Path) -> str | None:
-    """Return what is wrong with metadata1 and metadata2, which hold the node's term and vote, None if nothing is.
+    """Return what is wrong with metadata1 and metadata2, which hold the node's term and vote, or None.
 
     Call this only if the log has entries, because a new log does not have these files yet. A node that has entries
     aborts without the files. Raises OSError.
     """
-    found = file_format.metadata(directory)
-    for name, stored in found.items():
-        if stored is None:
+    records = file_format.metadata(directory)
+    for name, record in records.items():
+        if record is None:
             return f"{name} is damaged"
-    versions = [stored[0] for stored in found.values() if stored]
+    versions = [record[0] for record in records.values() if record]
     if not versions:
         return "metadata1 and metadata2, which hold the node's term, are empty or missing"
     if 0 in versions or len(set(versions)) < len(versions):
@@ -216,18 +218,18 @@ def metadata_damage(directory: Path) -> str | None:
 
 
 def keep_one_vote(directory: Path, dqlite_id: int) -> None:
-    """If this node's last vote may be lost, record a vote for itself, so that it cannot vote twice in one term.
+    """If this node's last vote may have been lost, record a vote for itself, so that it cannot vote twice in a term.
 
-    Raft writes its term and vote into metadata1 and metadata2 in turn, and raises the version by one each time. So
-    normally both files are intact, and their versions differ by one. Otherwise the last write may be lost, and a vote
-    with it. Call this before each start, if `hazard` has found nothing. Raises OSError.
+    Raft writes its term and vote to metadata1 and metadata2 alternately, incrementing the version each time. Normally
+    both files are intact and their versions differ by one. Otherwise the last write, and a vote with it, may have been
+    lost. Call this before each start, once `hazard` has found nothing. Raises OSError.
     """
-    found = sorted(filter(None, file_format.metadata(directory).values()))
+    records = sorted(filter(None, file_format.metadata(directory).values()))
     last = last_entry_on_disk(directory)
-    if not found or last is None:
+    if not records or last is None:
         return
-    version, term = found[-1]
-    if found[0][0] == version - 1 and last.term <= term:
+    version, term = records[-1]
+    if records[0][0] == version - 1 and last.term <= term:
         return
     version, term = version + 1, max(term, last.term)
     content = file_format.METADATA.pack(file_format.FORMAT, version, term, dqlite_id)
@@ -236,14 +238,14 @@ def keep_one_vote(directory: Path, dqlite_id: int) -> None:
 
 
 def hazard(directory: Path) -> str | None:
-    """Return why starting a node on these files is unsafe, or None. Raises OSError, also for an unknown format.
+    """Return why starting a node on these files is unsafe, or None. Raises OSError, including for an unknown format.
 
     libdqlite itself reports most damage. This function finds what makes it abort, hang or silently leave out entries.
     """
     if last_entry_on_disk(directory) in (None, NO_ENTRY):
         return None
-    if found := metadata_damage(directory):
-        return found
+    if damage := metadata_damage(directory):
+        return damage
     listing = Listing.of(directory)
     for *_, name in listing.snapshots:
         if (directory / name).stat().st_size:  # The library ignores an empty snapshot.

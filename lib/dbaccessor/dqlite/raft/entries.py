@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, order=True)
 class LastEntry:
-    """The last entry of a log. In one epoch, the newer log has the higher term, or the same term and a higher index."""
+    """The last entry of a log. Within an epoch, the newer log is the one with the higher (term, index)."""
 
     term: int = 0
     index: int = 0

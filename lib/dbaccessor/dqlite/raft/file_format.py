@@ -78,20 +78,20 @@ class Listing:
 
     @staticmethod
     def of(directory: Path) -> Listing:
-        found = set(names(directory))
-        snapshots = (m for n in found if (m := _SNAPSHOT.fullmatch(n)) and n + META_SUFFIX in found)
+        file_names = set(names(directory))
+        snapshots = (m for n in file_names if (m := _SNAPSHOT.fullmatch(n)) and n + META_SUFFIX in file_names)
         return Listing(
             tuple(sorted(((int(m[1]), int(m[2]), int(m[3]), m[0]) for m in snapshots), reverse=True)),
-            tuple(sorted((int(m[1]), int(m[2]), n) for n in found if (m := _CLOSED.fullmatch(n)))),
-            tuple(sorted((int(m[1]), n) for n in found if (m := _OPEN.fullmatch(n)))),
+            tuple(sorted((int(m[1]), int(m[2]), n) for n in file_names if (m := _CLOSED.fullmatch(n)))),
+            tuple(sorted((int(m[1]), n) for n in file_names if (m := _OPEN.fullmatch(n)))),
         )
 
 
 def unfinished_snapshot(directory: Path) -> int:
     """Return the index of the snapshot that is being written, 0 for none. The library writes the `.meta` file first."""
-    found = set(names(directory))
-    stems = (name.removesuffix(META_SUFFIX) for name in found)
-    return max((int(m[2]) for stem in stems if stem not in found and (m := _SNAPSHOT.fullmatch(stem))), default=0)
+    file_names = set(names(directory))
+    stems = (name.removesuffix(META_SUFFIX) for name in file_names)
+    return max((int(m[2]) for stem in stems if stem not in file_names and (m := _SNAPSHOT.fullmatch(stem))), default=0)
 
 
 def is_known(path: Path, word: int) -> bool:
@@ -112,17 +112,17 @@ def metadata(directory: Path) -> dict[str, tuple[int, int] | None]:
 
     A file that is too short comes from an interrupted write. Leave it out, as the library does. Raises OSError.
     """
-    found: dict[str, tuple[int, int] | None] = {}
+    records: dict[str, tuple[int, int] | None] = {}
     for path in (directory / name for name in sorted(METADATA_NAMES)):
         try:
             content = path.read_bytes()
         except FileNotFoundError:
             continue
-        known = is_known(path, int.from_bytes(content[: WORD.size], "little"))
+        is_valid = is_known(path, int.from_bytes(content[: WORD.size], "little"))
         if len(content) >= METADATA.size:
-            whole = known and len(content) == METADATA.size
-            found[path.name] = METADATA.unpack(content)[1:3] if whole else None
-    return found
+            is_intact = is_valid and len(content) == METADATA.size
+            records[path.name] = METADATA.unpack(content)[1:3] if is_intact else None
+    return records
 
 
 class Batch(NamedTuple):
@@ -178,12 +178,12 @@ def _read_batch(fd: int, offset: int) -> Batch | None:
 def is_cut_off(fd: int, offset: int) -> bool:
     """Return whether the file ends within the batch at `offset`. libdqlite then refuses the whole segment."""
     size = os.fstat(fd).st_size
-    head = offset + _BATCH.size
+    header_end = offset + _BATCH.size
     if (batch := _read_batch(fd, offset)) is not None:
         return batch.end > size
-    count = read_word(fd, head - WORD.size)
-    described = count if count <= _MAX_ENTRIES else 0  # A larger count means a damaged header, not a cut-off file.
-    return offset < size < head + described * ENTRY.size
+    count = read_word(fd, header_end - WORD.size)
+    entry_count = count if count <= _MAX_ENTRIES else 0  # A larger count means a damaged header, not a cut-off file.
+    return offset < size < header_end + entry_count * ENTRY.size
 
 
 def padded(size: int) -> int:
@@ -228,7 +228,7 @@ def checksum(parts: Iterable[bytes]) -> int:
 
 
 def buffer_checksum(data: bytes | memoryview) -> int:
-    """Return the checksum of a buffer. A large one is taken in parts, so that other threads get the GIL in between."""
+    """Return the checksum of a buffer. Large buffers are processed in chunks, so that other threads can get the GIL."""
     if len(data) <= _CHECKSUM_PART_BYTES:
         return checksum([bytes(data)])
     return checksum(bytes(data[at : at + _CHECKSUM_PART_BYTES]) for at in range(0, len(data), _CHECKSUM_PART_BYTES))

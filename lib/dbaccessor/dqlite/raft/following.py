@@ -1,6 +1,6 @@
-"""Follows how the local node answers its leaders. libdqlite does not report that it has failed as a follower.
+"""Tracks how the local node responds to its leaders, because libdqlite does not report failures as a follower.
 
-The node's proxy sees both the messages of the leaders, and the node's answers.
+The node's proxy sees both the leaders' messages and the node's responses.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESUL
 
 
 class Following:
-    """Covers one run of the node. The proxy's thread updates this object, and any thread may read it.
+    """The node's replication state during one run. The proxy's thread updates it, and any thread may read it.
 
     - `offered`: the index of the last snapshot that a leader has begun to send, 0 for none
     - `install_failed`: the node has dropped its log for a snapshot, and could not write or load that snapshot
     - `sent`: how many messages of any kind the node has sent
-    - `unanswered`: how many AppendEntries have come since the last of them
+    - `unanswered`: how many AppendEntries have arrived since the node last sent a message
     - `accepted`, `refused`: how many messages in a row the node has accepted, or refused
     - `refusing_seconds`: the time from the first of these refusals to the last
     """
@@ -49,7 +49,7 @@ class Following:
             self._is_installing &= last_stored < self.offered
             self.accepted, self.refused, self.refusing_seconds = self.accepted + 1, 0, 0.0
         elif self._is_installing and rejected > self.offered:
-            pass  # Heartbeats name the end of the leader's log. The node refuses them for as long as it installs.
+            pass  # Heartbeats refer to the end of the leader's log, so the node rejects them while installing.
         elif self._is_installing and (rejected, last_stored) == (self.offered, 0) and rejected != self._asked_index:
             self.install_failed = True
         else:

@@ -1,4 +1,4 @@
-"""Says what a member does to raft's messages for the sake of its libdqlite. For the engine, it does nothing."""
+"""Hooks that let a member filter raft messages to work around libdqlite bugs. The engine needs none."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ class Guards:
     """Passes every message unchanged. `dbaccessor.unpatched.raft_guards` overrides each method."""
 
     def for_arriving(self, following: Following) -> Callable[[Pieces], memoryview]:
-        """Return the function that makes the bytes for the node from the pieces of one incoming connection."""
+        """Return a function that converts the pieces from one incoming connection to the bytes to pass to the node."""
         return protocol.join
 
     def leaving(self, pieces: Pieces) -> memoryview:
-        """Return the bytes to send for these pieces from the node. An OSError ends their connection instead."""
+        """Return the bytes to send for these outgoing pieces. Raising OSError closes their connection instead."""
         return protocol.join(pieces)
 
     def new_indexes(self, read_commit: Callable[[], int | None]) -> Indexes:
@@ -27,7 +27,7 @@ class Guards:
         return Indexes(read_commit)
 
     async def watch(self, asked: Callable[[], tuple[int, int] | None], timing: Callable[[], Timing]) -> None:
-        """Run beside the proxy. `asked` returns the node's Dqlite id, and the newest term of a vote request to it."""
+        """Run alongside the proxy. `asked` returns the node's Dqlite id and the newest term in a vote request to it."""
 
 
 NONE = Guards()

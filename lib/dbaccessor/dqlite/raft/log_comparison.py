@@ -44,19 +44,19 @@ def find(directory: Path, index: int) -> Entry | None:
 def _find(directory: Path, index: int) -> Entry | None:
     begin = 0
     term = 0
-    found = None
-    for place in _entries(directory, Listing.of(directory), index):
-        if place[0] > index:
+    match = None
+    for record in _entries(directory, Listing.of(directory), index):
+        if record[0] > index:
             break
-        if place[1] != term:
-            begin, term = place[:2]
-        found = place
-    if found is None:
+        if record[1] != term:
+            begin, term = record[:2]
+        match = record
+    if match is None:
         return None
-    position, _, name, batch, offset, size = found
+    position, _, name, batch, offset, size = match
     with (directory / name).open("rb", buffering=0) as file:
-        content = file_format.checksum(file_format.parts(file.fileno(), offset, offset + size))
-        return Entry(position, term, begin, content) if batch.is_whole(file.fileno()) else None
+        checksum = file_format.checksum(file_format.parts(file.fileno(), offset, offset + size))
+        return Entry(position, term, begin, checksum) if batch.is_whole(file.fileno()) else None
 
 
 def _entries(directory: Path, listing: Listing, index: int) -> Iterator[tuple[int, int, str, Batch, int, int]]:
@@ -78,7 +78,7 @@ def _entries(directory: Path, listing: Listing, index: int) -> Iterator[tuple[in
 
 
 async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitable[Entry | None]]) -> str | None:
-    """Return why the stopped node `name` must not follow the present leader, None if it may.
+    """Return why the stopped node `name` must not follow the current leader, or None if it may.
 
     `ask` returns what `find` returns for the leader's log, or None if the leader's version cannot answer.
     """
@@ -88,26 +88,30 @@ async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitab
     if await asyncio.to_thread(membership.voters, directory) == (name,):
         return "its log lists no other voter, but another node is the leader"
     # All entries in a snapshot were committed.
-    committed_term, committed, *_ = Listing.of(directory).snapshot
+    committed_term, committed_index, *_ = Listing.of(directory).snapshot
     index = last.index
     limit = _MAX_UNCOMMITTED
-    while index >= max(committed, last.index - limit, 1):
-        theirs = await ask(index)
-        if theirs is not None and theirs.term // TERMS_OF_A_START != last.term // TERMS_OF_A_START:
+    while index >= max(committed_index, last.index - limit, 1):
+        leader_entry = await ask(index)
+        if leader_entry is not None and leader_entry.term // TERMS_OF_A_START != last.term // TERMS_OF_A_START:
             limit = _MAX_AFTER_A_STOP
-        if theirs is None and index == last.index:
+        if leader_entry is None and index == last.index:
             return None  # The leader has this entry only in a snapshot, and will send the snapshot.
-        if theirs is None or theirs.index < committed:
+        if leader_entry is None or leader_entry.index < committed_index:
             break
-        local_entry = await asyncio.to_thread(find, directory, theirs.index)
-        place = local_entry and (local_entry.index, local_entry.term)
-        if theirs.index == committed and place != (committed, committed_term):
+        local_entry = await asyncio.to_thread(find, directory, leader_entry.index)
+        local_position = local_entry and (local_entry.index, local_entry.term)
+        if leader_entry.index == committed_index and local_position != (committed_index, committed_term):
             local_entry = None  # The snapshot has replaced this entry's segment, which the next start removes.
-        if local_entry is None and theirs.index > committed:
+        if local_entry is None and leader_entry.index > committed_index:
             return None  # The node's own log is unreadable. Let the node start: the library will report why.
-        if local_entry is None or local_entry.term == theirs.term:
-            if theirs.term == committed_term if local_entry is None else local_entry.checksum == theirs.checksum:
+        if local_entry is None or local_entry.term == leader_entry.term:
+            if (
+                leader_entry.term == committed_term
+                if local_entry is None
+                else local_entry.checksum == leader_entry.checksum
+            ):
                 return None
             break
-        index = (local_entry if local_entry.term > theirs.term else theirs).begin - 1
+        index = (local_entry if local_entry.term > leader_entry.term else leader_entry).begin - 1
     return "its log contradicts the leader's log, which can happen after a disk is reverted to an earlier state"

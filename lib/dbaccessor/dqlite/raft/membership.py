@@ -1,7 +1,7 @@
-"""Reads from the files of a stopped node which members the cluster has, according to its log.
+"""Reads the cluster's membership from the log of a stopped node.
 
-In raft, a change of the members takes effect as soon as it is in the log, even before it is committed. So the newest
-change in the log decides. If the log has no change, the newest snapshot decides.
+In raft, a membership change takes effect as soon as it is in the log, even before it is committed. The newest change in
+the log therefore applies, or the newest snapshot if the log has no change.
 """
 
 from __future__ import annotations
@@ -17,17 +17,17 @@ _VOTER: Final = 1
 
 
 def names(directory: Path) -> tuple[str, ...]:
-    """Return the raft names of all members, whatever their role; () if the files do not tell. Raises OSError."""
+    """Return the raft names of all members, whatever their role, or () if they are unknown. Raises OSError."""
     return tuple(_roles(directory))
 
 
 def voters(directory: Path) -> tuple[str, ...]:
-    """Return the raft names of the voters; () if the files do not tell. Raises OSError."""
+    """Return the raft names of the voters, or () if they are unknown. Raises OSError."""
     return tuple(name for name, role in _roles(directory).items() if role == _VOTER)
 
 
 def voters_in(members: bytes) -> frozenset[str]:
-    """Return the raft names of the voters in an entry that changes the members, or in a snapshot's description."""
+    """Return the raft names of the voters in a membership change entry, or in a snapshot's metadata."""
     return frozenset(name for name, role in _decode(members).items() if role == _VOTER)
 
 
@@ -50,7 +50,7 @@ def _roles(directory: Path) -> dict[str, int]:
 
 
 def _newest_change(path: Path) -> bytes:
-    """Return the last change of the members in a segment, b"" if it has none."""
+    """Return the last membership change in a segment, or b"" if it has none."""
     newest = b""
     with path.open("rb", buffering=0) as file:
         fd = file.fileno()
@@ -66,11 +66,11 @@ def _decode(members: bytes) -> dict[str, int]:
     if members[:1] != file_format.MEMBERS_VERSION:
         return {}
     (count,) = file_format.WORD.unpack_from(members, 1)
-    found = {}
+    roles = {}
     offset = 1 + file_format.WORD.size
     for _ in range(count):
         begin = offset + file_format.WORD.size
         end = members.index(b"\0", begin)
-        found[members[begin:end].decode()] = members[end + 1]
+        roles[members[begin:end].decode()] = members[end + 1]
         offset = end + 2  # Skip the name's final NUL and the role byte.
-    return found
+    return roles

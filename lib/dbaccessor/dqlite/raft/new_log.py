@@ -26,8 +26,8 @@ def write(directory: Path, dqlite_id: int, name: str, databases: Mapping[str, Pa
     if databases:
         snapshot = directory / f"snapshot-{_TERM}-{_INDEX}-1"
         snapshot_file.write(snapshot, databases)
-        described = WORD.pack(_INDEX) + WORD.pack(len(members)) + members
-        meta = file_format.BEGINNING + WORD.pack(file_format.checksum([described])) + described
+        description = WORD.pack(_INDEX) + WORD.pack(len(members)) + members
+        meta = file_format.BEGINNING + WORD.pack(file_format.checksum([description])) + description
         files.replace(snapshot.with_name(snapshot.name + file_format.META_SUFFIX), meta)
     else:
         head = WORD.pack(1) + file_format.ENTRY.pack(_TERM, file_format.CHANGE, len(members))

@@ -1,4 +1,4 @@
-"""Follows how much of a leader's log each follower has stored. libdqlite knows this, but does not report it.
+"""Tracks how much of a leader's log each follower has stored. libdqlite knows this, but does not report it.
 
 The leader's proxy sees both the entries that the node sends, and the followers' acknowledgements.
 """
@@ -13,18 +13,18 @@ from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESUL
 
 
 class Acknowledgement(NamedTuple):
-    """A follower's log is on its disk up to `last_index`. It said so at the monotonic time `at`."""
+    """A follower has stored its log up to `last_index`, as it reported at the monotonic time `at`."""
 
     last_index: int
     at: float
 
 
 class Progress:
-    """The proxy's thread updates this object, and any thread may read it.
+    """The leader's view of replication. The proxy's thread updates it, and any thread may read it.
 
-    `sent` is the term in which the node last led, and the index of its last entry. `refused_at` has the
-    monotonic time at which each follower last refused a message. `busy_at` has the time at which it last responded
-    without acknowledging anything, as it does while it receives or applies a large entry.
+    `sent` is the last term in which the node was leader, and the index of its last entry. `refused_at` holds the
+    monotonic time at which each follower last rejected a message. `busy_at` holds the time at which it last responded
+    without acknowledging anything, as it does while receiving or applying a large entry.
     """
 
     def __init__(self) -> None:
@@ -50,7 +50,7 @@ class Progress:
             self.busy_at[follower] = time.monotonic()
 
     def is_keeping_up(self, follower: int, since: float) -> bool:
-        """Return whether the follower has every committed entry, and has been busy with a later one since then."""
+        """Return whether the follower has every committed entry, and was busy with a later one at or after `since`."""
         stored = self.stored.get(follower)
         is_busy = self.busy_at.get(follower, -math.inf) >= since
         return is_busy and stored is not None and stored.last_index >= self.committed

@@ -1,7 +1,7 @@
-"""Reads raft's messages on their way to a node, to learn the terms, and how far a leader has sent its log.
+"""Parses raft messages on their way to a node, to track terms and how much of its log a leader has sent.
 
-A connection between two nodes begins like a client's. The request CONNECT says that raft's messages follow. Without
-this request, only a client's requests follow: a leader of an earlier version polls the members in this way.
+A connection between two nodes begins like a client's. The CONNECT request indicates that raft's messages follow.
+Without this request, only a client's requests follow: a leader of an earlier version polls the members in this way.
 Raft's messages go in one direction only, from the node that opened the connection.
 
 The term in an *AppendEntries*, its result, or an *InstallSnapshot* is the sender's own term at that moment. In a
@@ -18,7 +18,7 @@ from dbaccessor.dqlite.protocol import wire
 
 APPEND_ENTRIES, APPEND_ENTRIES_RESULT, REQUEST_VOTE, _REQUEST_VOTE_RESULT, INSTALL_SNAPSHOT, TIMEOUT_NOW = range(1, 7)
 # The messages without a payload, and the known lengths of their headers.
-_BARE: Final = {
+_HEADER_ONLY: Final = {
     APPEND_ENTRIES_RESULT: (24, 32),
     REQUEST_VOTE: (32, 40),
     _REQUEST_VOTE_RESULT: (16, 24),
@@ -37,9 +37,9 @@ LogEnd = tuple[int, int]
 
 
 class UnknownMessage(ConnectionError):
-    """The bytes are not a raft message that this module knows. They may come from a later version of libdqlite.
+    """The bytes are not a recognized raft message. They may come from a later version of libdqlite.
 
-    The connection has to end: no guard could find the messages that follow, such as a request for a second vote.
+    The connection must be closed, because the guards could not locate later messages, such as a second vote request.
     """
 
 
@@ -58,7 +58,7 @@ class Message(NamedTuple):
     payload_bytes: int
 
 
-# Consecutive bytes of a connection. The piece that is a raft header, and only that one, comes with its message.
+# Consecutive chunks of a connection's bytes. A chunk that is a raft header is paired with its parsed message.
 Pieces = list[tuple[bytes | memoryview, Message | None]]
 
 
@@ -68,7 +68,7 @@ def join(pieces: Pieces) -> memoryview:
 
 def _read_message(kind: int, header: memoryview) -> Message:
     words = struct.unpack_from(f"<{len(header) // 8}Q", header)
-    if len(header) in _BARE.get(kind, ()):
+    if len(header) in _HEADER_ONLY.get(kind, ()):
         return Message(kind, words, 0)
     # An AppendEntries header has five words, and two for each entry. Also accept the unused word that libdqlite adds.
     if kind == APPEND_ENTRIES and len(words) >= 5 and len(words) - 5 - 2 * words[4] in (0, 1):
@@ -88,8 +88,8 @@ class Messages:
 
     def __init__(self) -> None:
         self.rest = 0
-        self._held = bytearray()  # The beginning of a header.
-        self._needed_bytes = 0  # That header has at least this length.
+        self._partial_header = bytearray()
+        self._needed_bytes = 0  # The minimum length of that header.
         self._greeted = False
         self._is_raft = False
 
@@ -98,12 +98,12 @@ class Messages:
 
         Raises UnknownMessage; do not call `feed` again after that.
         """
-        if self._held:
-            self._held += data
-            if len(self._held) < self._needed_bytes:
+        if self._partial_header:
+            self._partial_header += data
+            if len(self._partial_header) < self._needed_bytes:
                 return []
-            data = memoryview(self._held)
-            self._held = bytearray()
+            data = memoryview(self._partial_header)
+            self._partial_header = bytearray()
         pieces: Pieces = []
         while data:
             message = None
@@ -115,7 +115,7 @@ class Messages:
             else:
                 size = self._read_request(data)
             if size > len(data):
-                self._held += data
+                self._partial_header += data
                 self._needed_bytes = size
                 break
             pieces.append((data[:size], message))
@@ -152,7 +152,7 @@ class Messages:
 
 
 class Traffic:
-    """Reads one raft connection, and reports each message as soon as its whole header has come.
+    """Parses one raft connection, and reports each message as soon as its complete header has arrived.
 
     - `heard` gets the term of each AppendEntries, its result or InstallSnapshot, and whether the sender is the leader.
     - `followed` gets the term and the sender's last stored index, whenever it accepts entries or a heartbeat.
@@ -168,9 +168,9 @@ class Traffic:
         on_message: Callable[[Message], None] = lambda _: None,
     ) -> None:
         self._on_message = on_message
-        self._heard = heard
-        self._followed = followed
-        self._asked = asked
+        self._on_term = heard
+        self._on_accepted = followed
+        self._on_vote_request = asked
         self._messages = Messages()
         self.too_large = False  # Whether a message was too large for the receiver.
         # The last entry in the newest message with entries, and the last entry in the message before that.
@@ -187,7 +187,7 @@ class Traffic:
         return self._earlier_end if self._messages.rest else self._log_end
 
     def feed(self, data: memoryview) -> Pieces:
-        """Do what `Messages.feed` does, and report the messages."""
+        """Parse the bytes like `Messages.feed`, and report the messages."""
         pieces = self._messages.feed(data)
         for _, message in pieces:
             if message is not None:
@@ -199,15 +199,15 @@ class Traffic:
         term, index, *_ = message.words
         self.too_large = self.too_large or message.payload_bytes > MAX_PAYLOAD
         if message.kind == APPEND_ENTRIES:
-            self._heard(term, True)
+            self._on_term(term, True)
             if count := message.words[4]:
                 self._earlier_end, self._log_end = self._log_end, (message.words[3 + 2 * count], index + count)
         elif message.kind == INSTALL_SNAPSHOT:
-            self._heard(term, True)
+            self._on_term(term, True)
             self._earlier_end = self._log_end = None
         elif message.kind == APPEND_ENTRIES_RESULT:
-            self._heard(term, False)
+            self._on_term(term, False)
             if not index:
-                self._followed(term, message.words[2])
+                self._on_accepted(term, message.words[2])
         elif message.kind == REQUEST_VOTE:
-            self._asked(term)
+            self._on_vote_request(term)

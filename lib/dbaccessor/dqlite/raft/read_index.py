@@ -14,20 +14,20 @@ from typing import Final, NamedTuple
 from dbaccessor.dqlite.raft.file_format import CHANGE
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message
 
-# Three voters and three stand-bys are the rule. A follower beyond this number is left out, which is safe.
+# A cluster normally has three voters and three stand-bys. Followers beyond this number are omitted, which is safe.
 _MAX_FOLLOWERS: Final = 8
 ANSWER: Final = struct.Struct(f"<{4 + _MAX_FOLLOWERS}Q")
 
 
 class ReadIndex(NamedTuple):
-    """What a proxy knows about its node's log, in the term in which the node has led.
+    """What a proxy knows about its node's log, in the term in which the node was leader.
 
-    - `term`: that term. It is 0 if the node has not led, or if the proxy has seen a later term.
+    - `term`: that term. It is 0 if the node has not been leader, or if the proxy has seen a later term.
     - `needed`: the node has committed nothing beyond this index.
     - `commit`: the node's commit index, or else the last one that it has sent.
-    - `changed`: no entry behind this index changes the members. It is at most `needed`.
+    - `changed`: no entry after this index changes the members. It is at most `needed`.
     - `followers`: the Dqlite ids of the followers that have acknowledged exactly `needed`, in messages that the node
-      has read. Only a leader on a distribution's libdqlite names any.
+      has read. Only a leader on a distribution's libdqlite reports any.
     """
 
     term: int = 0
@@ -73,11 +73,11 @@ class AppendEntries(NamedTuple):
 
 
 class Indexes:
-    """Follows the log of one run of a node, by the messages that pass its proxy.
+    """Tracks a node's log indexes during one run, from the messages that pass through its proxy.
 
-    `read_commit` returns the node's commit index, or None if it does not run. `committed` is the newest term and commit
-    index in a leader's message, sent or received. Any thread may read `committed`. Only the proxy's thread uses the
-    rest.
+    `read_commit` returns the node's commit index, or None if it is not running. `committed` is the newest term and
+    commit index in a leader's message, sent or received. Any thread may read `committed`. Only the proxy's thread uses
+    the rest.
     """
 
     def __init__(self, read_commit: Callable[[], int | None] = lambda: None) -> None:
@@ -110,13 +110,13 @@ class Indexes:
         self._sent = max(self._sent, append.last_index)
 
     def record_received(self, sender: int, message: Message, is_taken: Callable[[], bool]) -> None:
-        """Call this before the node gets the message. `is_taken` returns whether it has read the message since."""
+        """Call this before forwarding the message. `is_taken` returns whether the node has read it by now."""
         if message.kind == APPEND_ENTRIES:
             append = AppendEntries.of(message)
             self.committed = max(self.committed, (append.term, append.commit_index))
 
     def report(self, newest_term: int) -> ReadIndex:
-        """Return the read index, or an empty one if the node has not led in the newest term that the proxy has seen."""
+        """Return the read index, or an empty one if the node has not been leader in `newest_term`, the latest seen."""
         if newest_term > self._term:
             return ReadIndex()
         return self._report_in_term()

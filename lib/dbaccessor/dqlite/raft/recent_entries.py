@@ -1,7 +1,7 @@
-"""The last few log entries that have passed the proxy, from which the replica advances without reading the disk.
+"""Caches the latest log entries that passed through the proxy, so that the replica can advance without disk reads.
 
 An index and a term identify an entry, because a term has one leader, which creates one entry for each index. Whether an
-entry is committed is not known here. docs/contribute/read-proofs.md says when the replica may use one. No I/O.
+entry is committed is not known here. docs/contribute/read-proofs.md explains when the replica may use one. No I/O.
 """
 
 from __future__ import annotations
@@ -12,7 +12,8 @@ from typing import Final, NamedTuple
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message, Pieces
 from dbaccessor.dqlite.raft.read_index import AppendEntries
 
-# The proxy copies a payload before the node gets it. A larger one is left to the disk, so that no commit is delayed.
+# The proxy copies a payload before forwarding it. Larger payloads are read from disk instead, to avoid delaying
+# commits.
 MAX_MESSAGE_BYTES: Final = 256 << 10
 MAX_BYTES: Final = 2 << 20
 _OVERHEAD_BYTES: Final = 512  # Python's objects for one entry take about this much.
@@ -27,7 +28,7 @@ class Entry(NamedTuple):
 
 
 class RecentEntries:
-    """The entries that one run of a node has received last. They are kept only while `is_wanted` is set.
+    """The most recent entries that a node has received during one run. They are only kept while `is_wanted` is set.
 
     Only the proxy's thread calls `add`. Any thread may call `find`.
     """
@@ -69,7 +70,7 @@ class RecentEntries:
 
 
 class EntryCollector:
-    """Joins the payloads on one raft connection, and adds each complete AppendEntries to `entries`."""
+    """Reassembles the payloads on one raft connection, and adds each complete AppendEntries to `entries`."""
 
     def __init__(self, entries: RecentEntries) -> None:
         self._entries = entries
@@ -77,7 +78,7 @@ class EntryCollector:
         self._payload = bytearray()
 
     def feed(self, pieces: Pieces) -> None:
-        """Take the next pieces of the connection. They need not stay valid after the call."""
+        """Process the next pieces from the connection. They need not stay valid after the call."""
         for piece, message in pieces:
             if message is not None:
                 is_small = message.kind == APPEND_ENTRIES and 0 < message.payload_bytes <= MAX_MESSAGE_BYTES

@@ -14,7 +14,7 @@ _PRE_VOTE: Final = 2
 
 
 def introduction(dqlite_id: int, name: str) -> bytes:
-    """Return the first bytes of a raft connection. They name its sender."""
+    """Return the first bytes of a raft connection, which identify the sender."""
     body = encode_u64(dqlite_id) + encode_text(name)
     return HELLO + HEADER.pack(len(body) // WORD, CONNECT, 0, 0) + body
 
@@ -30,7 +30,7 @@ def losing_vote_request(dqlite_id: int, term: int) -> bytes:
 
 
 def lead_now(term: int, last: LastEntry) -> bytes:
-    """Return raft's TimeoutNow message, with which a leader hands over leadership: the node starts an election at once.
+    """Return raft's TimeoutNow message, which hands over leadership by making the node start an election immediately.
 
     The node obeys only if it follows the message's sender in `term`, and its log ends with `last`. It then skips the
     pre-vote. So if it gets no majority, it starts one election after another, each in a new term.

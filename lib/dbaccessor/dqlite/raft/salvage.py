@@ -1,4 +1,4 @@
-"""Chooses the files of a damaged raft log that together keep the most entries. Pure.
+"""Chooses the files of a damaged raft log that together preserve the most entries. No I/O.
 
 It keeps at most one snapshot, and the segments that continue it without a gap. A damaged segment can be used up to
 its damage. If a snapshot contains the entries after the damage, nothing is lost. A damaged snapshot can be replaced by
@@ -48,7 +48,7 @@ class Segment:
 class Kept:
     """The files to keep: a snapshot (none if its name is empty), and the segments that continue it without a gap.
 
-    `damage` names everything that is wrong, "" if nothing is. `complete` is False if entries are known to be lost.
+    `damage` describes all problems, or is "". `complete` is False if entries are known to be lost.
     """
 
     snapshot: Snapshot
@@ -73,12 +73,12 @@ def choose(
     segments = [*closed, *numbered]
     intact = [s for s in snapshots if not s.damage]
     # If several candidates end at the same index, `max` returns the first one, which has the newest snapshot.
-    best = max((_follow(s, segments) for s in (*intact, Snapshot())), key=lambda kept: kept.index)
+    best = max((_follow(s, segments) for s in (*intact, Snapshot())), key=lambda candidate: candidate.index)
     known_end = max([closed_until, *(s.index for s in snapshots), *(max(s.last, s.readable) for s in segments)])
     damages = [d for d in (*(s.damage for s in snapshots), *(s.damage for s in closed), gap) if d]
     if best.index < known_end and not damages:
-        following = min((s.first for s in segments if s.first > best.index), default=known_end + 1)
-        damages.append(f"entries {best.index + 1} to {following - 1} are missing")
+        next_index = min((s.first for s in segments if s.first > best.index), default=known_end + 1)
+        damages.append(f"entries {best.index + 1} to {next_index - 1} are missing")
     return Kept(best.snapshot, best.segments, "; ".join(damages), best.index == known_end and not gap)
 
 
@@ -115,13 +115,13 @@ def number(
 
 def _follow(snapshot: Snapshot, segments: Sequence[Segment]) -> Kept:
     """Return the snapshot with the segments that continue it without a gap."""
-    kept: list[Segment] = []
+    chain: list[Segment] = []
     index = snapshot.index
     for segment in segments:
-        if segment.readable <= index or (kept and segment.first <= index):
+        if segment.readable <= index or (chain and segment.first <= index):
             continue
         if segment.first > index + 1:
             break
-        kept.append(segment)
+        chain.append(segment)
         index = segment.readable
-    return Kept(snapshot, tuple(kept))
+    return Kept(snapshot, tuple(chain))

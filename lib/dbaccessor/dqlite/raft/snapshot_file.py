@@ -15,12 +15,12 @@ from dbaccessor.support import files
 
 _MAGIC: Final = b"\x04\x22\x4d\x18"
 _SIZE: Final = struct.Struct("<I")
-# Flags in the fifth byte of an LZ4 frame. Each says that the frame has a further field.
+# Flags in the fifth byte of an LZ4 frame. Each indicates an optional field.
 _BLOCK_SUMS = 0x10
 _CONTENT_SIZE = 0x08
 _CONTENT_SUM = 0x04
 _DICTIONARY = 0x01
-# The highest bit of a block's size says that the block is not compressed.
+# The highest bit of a block's size means that the block is not compressed.
 _SIZE_BITS: Final = 0x7FFFFFFF
 _PART_BYTES: Final = 1 << 20
 _LZ4F_VERSION: Final = 100
@@ -55,38 +55,38 @@ def write(path: Path, databases: Mapping[str, Path]) -> None:
 
 
 def _compressed(parts: Iterator[bytes], total: int) -> Iterator[bytes]:
-    """Yield an LZ4 frame like libdqlite's own. Only its checksum notices a value that has changed on the disk."""
+    """Yield an LZ4 frame like libdqlite's own. Its checksum is the only way to detect a corrupted value."""
     from dbaccessor.dqlite import native
 
     library = native.load()
     ffi = library.ffi
     c = library.c
     if not library.has("LZ4F_compressBegin"):
-        yield from parts  # Such a libdqlite reads no frame.
+        yield from parts  # A libdqlite without LZ4 cannot read a frame.
         return
     preferences = ffi.new("LZ4F_preferences *", {"checksum": 1, "content_size": total})
     out = ffi.new("char[]", c.LZ4F_compressBound(_PART_BYTES, preferences))
     context = ffi.new("LZ4F_cctx **")
 
-    def written(size: int) -> bytes:
+    def check_output(size: int) -> bytes:
         if c.LZ4F_isError(size):
             raise OSError("cannot compress the snapshot")
         return bytes(ffi.buffer(out, size))
 
-    written(c.LZ4F_createCompressionContext(context, _LZ4F_VERSION))
+    check_output(c.LZ4F_createCompressionContext(context, _LZ4F_VERSION))
     try:
-        yield written(c.LZ4F_compressBegin(context[0], out, len(out), preferences))
+        yield check_output(c.LZ4F_compressBegin(context[0], out, len(out), preferences))
         for part in parts:
-            yield written(c.LZ4F_compressUpdate(context[0], out, len(out), part, len(part), ffi.NULL))
-        yield written(c.LZ4F_compressEnd(context[0], out, len(out), ffi.NULL))
+            yield check_output(c.LZ4F_compressUpdate(context[0], out, len(out), part, len(part), ffi.NULL))
+        yield check_output(c.LZ4F_compressEnd(context[0], out, len(out), ffi.NULL))
     finally:
         c.LZ4F_freeCompressionContext(context[0])
 
 
 def damage(directory: Path, name: str) -> str | None:
-    """Return what is wrong with the snapshot `name`, None if nothing is. Reads all of it. Raises UnknownFormat."""
-    if found := meta_damage(directory / (name + file_format.META_SUFFIX)):
-        return found
+    """Return what is wrong with the snapshot `name`, or None. Reads the whole file. Raises UnknownFormat."""
+    if problem := meta_damage(directory / (name + file_format.META_SUFFIX)):
+        return problem
     if (directory / name).stat().st_size == 0:
         return f"{name} is empty"
     try:
@@ -98,7 +98,7 @@ def damage(directory: Path, name: str) -> str | None:
 
 
 def meta_damage(path: Path) -> str | None:
-    """Return what is wrong with a snapshot's `.meta` file, None if nothing is. Raises UnknownFormat."""
+    """Return what is wrong with a snapshot's `.meta` file, or None. Raises UnknownFormat."""
     data = path.read_bytes()
     size = file_format.WORD.size
     if len(data) < file_format.SNAPSHOT_HEAD.size or not file_format.is_known(
@@ -112,7 +112,7 @@ def meta_damage(path: Path) -> str | None:
 
 
 def is_cut_off(path: Path) -> bool:
-    """Return whether a compressed snapshot file is truncated. libdqlite would read such a file for ever."""
+    """Return whether a compressed snapshot file is truncated. libdqlite would read such a file forever."""
     with path.open("rb", buffering=0) as file:
         fd, size = file.fileno(), path.stat().st_size
         head = os.pread(fd, 5, 0)
@@ -158,16 +158,16 @@ def decompressed(path: Path) -> Iterator[bytes]:
             raise MemoryError("not enough memory to decompress the snapshot")
         try:
             out = ffi.new("char[]", _PART_BYTES)
-            written, taken = ffi.new("size_t *"), ffi.new("size_t *")
+            out_size, in_size = ffi.new("size_t *"), ffi.new("size_t *")
             while part:
-                written[0], taken[0] = _PART_BYTES, len(part)
-                left = c.LZ4F_decompress(context[0], out, written, ffi.from_buffer(part), taken, ffi.NULL)
-                if c.LZ4F_isError(left):
+                out_size[0], in_size[0] = _PART_BYTES, len(part)
+                remaining = c.LZ4F_decompress(context[0], out, out_size, ffi.from_buffer(part), in_size, ffi.NULL)
+                if c.LZ4F_isError(remaining):
                     raise ValueError(f"{path.name} is damaged: it cannot be decompressed")
-                yield bytes(ffi.buffer(out, written[0]))
-                if left == 0:
+                yield bytes(ffi.buffer(out, out_size[0]))
+                if remaining == 0:
                     return
-                part = part[taken[0] :] or file.read(_PART_BYTES)
+                part = part[in_size[0] :] or file.read(_PART_BYTES)
             raise ValueError(f"{path.name} is truncated")
         finally:
             c.LZ4F_freeDecompressionContext(context[0])

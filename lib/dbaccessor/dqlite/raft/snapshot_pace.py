@@ -1,7 +1,8 @@
 """Chooses when a node takes its next snapshot, and how much of its log it keeps, by bytes as well as by entries.
 
-libdqlite counts only entries. A node that starts or joins applies all entries after the snapshot in one call, and hears
-nothing meanwhile. It also loads all kept entries into memory. A thousand large transactions can be gigabytes.
+libdqlite only counts entries. A node that starts or joins applies all entries after the snapshot in one call, and
+processes no messages meanwhile. It also loads all retained entries into memory. A thousand large transactions can take
+gigabytes.
 
 | | by entries | by bytes | by bytes, if that is less |
 |---|---|---|---|
@@ -11,16 +12,16 @@ nothing meanwhile. It also loads all kept entries into memory. A thousand large 
 In each cell, the larger value counts. The last column keeps a small member small: its snapshot is cheap to write, and
 cheaper to send than a long log.
 
-These settings follow the files, so they come too late for a burst or a large transaction. The engine therefore also
-limits the log itself, to 64 MiB plus half of the state, whatever the counts say.
+These settings are derived from the files, so they react too late for a burst or a large transaction. The engine
+therefore also limits the log itself, to 64 MiB plus half of the state, regardless of the counts.
 
-The engine replays entries cheaply. It waits for 64 of them for each MiB of state, and even entries of one page
-are then due by bytes. Another libdqlite waits for 8. The limit of 6,144 holds for both, because a data directory may be
-started by either, and by an earlier release, which expects fewer than 8,192 entries after the snapshot.
+The engine replays entries cheaply, so it waits for 64 of them per MiB of state. Even single-page entries then reach the
+byte threshold first. Any other libdqlite waits for 8. The limit of 6,144 applies to both, because a data directory may
+be opened by either, or by an earlier release that expects fewer than 8,192 entries after the snapshot.
 
-Each node adds a random part to both intervals, so that the members do not all write a snapshot at once. The log reaches
-back to the previous snapshot, which `salvage` needs if the newest one is damaged. A follower that is further behind
-gets the snapshot, or copies the files if that is too large for one message (`workarounds.data_copy`).
+Each node adds random jitter to both intervals, so that the members do not all write a snapshot at the same time. The
+log reaches back to the previous snapshot, which `salvage` needs if the newest one is damaged. A follower that is
+further behind gets the snapshot, or copies the files if that is too large for one message (`workarounds.data_copy`).
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ MAX_KEPT_ENTRIES: Final = 8192
 MIN_BYTES: Final = 32 << 20
 MIN_KEPT_BYTES: Final = 128 << 20
 _SMALL_BYTES: Final = 8 << 20
-# Even a healthy follower is some entries behind, however large they are.
+# Even a healthy follower is a few entries behind, however large they are.
 _MIN_KEPT_ENTRIES: Final = 16
 
 
@@ -63,7 +64,7 @@ class Sizes:
 
 
 def measure(directory: Path) -> Sizes:
-    """Return the sizes of the files in `directory`. Raises OSError, also if the node deletes a file meanwhile."""
+    """Return the sizes of the files in `directory`. Raises OSError, including if the node deletes a file meanwhile."""
     writing_index = file_format.unfinished_snapshot(directory)
     listing = Listing.of(directory)
     _, index, _, name = listing.snapshot
@@ -81,11 +82,11 @@ def choose(sizes: Sizes, spread: float, *, pinned: bool = False) -> Pace:
     excess_bytes = sum(size for *_, size in recent) - due_bytes * (1 + spread / 2)
     if excess_bytes >= 0 and not sizes.writing_index:
         first, last, size = recent[-1]
-        # Members often become due with the same segment. Unless the snapshot is small, each waits for its own part of
-        # one more segment.
+        # Members often reach the threshold in the same segment. Unless the snapshot is small, each waits for a random
+        # fraction of one more segment.
         is_staggered = due_bytes >= MIN_BYTES and excess_bytes < size
         delay = int(spread * (last - first)) if is_staggered else 0
-        # Without a delay, the next entry starts a snapshot. So would 1, but then a second one could follow at once.
+        # Without a delay, the next entry starts a snapshot. So would 1, but then a second one could follow immediately.
         threshold = min(threshold, last + delay - sizes.snapshot_index)
     return Pace(threshold, _trailing(sizes, sizes.writing_index or sizes.snapshot_index + threshold))
 
@@ -96,11 +97,11 @@ def _small_interval_bytes(sizes: Sizes) -> int:
 
 def _trailing(sizes: Sizes, next_index: int) -> int:
     """Return how many entries to keep before a snapshot at `next_index`. Never 0, which would drop the whole log."""
-    left_bytes = min(max(MIN_KEPT_BYTES, sizes.state_bytes // 2), 2 * _small_interval_bytes(sizes))
+    remaining_bytes = min(max(MIN_KEPT_BYTES, sizes.state_bytes // 2), 2 * _small_interval_bytes(sizes))
     # The snapshot may come later than planned, because the entries of the open segment are not counted.
     to_previous = (next_index - sizes.snapshot_index) * 3 // 2
     for first, _, size in reversed(sizes.segments):
-        left_bytes -= size
-        if left_bytes <= 0 and first <= sizes.snapshot_index + 1:
+        remaining_bytes -= size
+        if remaining_bytes <= 0 and first <= sizes.snapshot_index + 1:
             return min(max(_MIN_KEPT_ENTRIES, to_previous, next_index - first + 1), MAX_KEPT_ENTRIES)
     return MAX_KEPT_ENTRIES

@@ -1,8 +1,9 @@
-"""Chooses the next change of roles from the members' roles, health and failure domains. Pure.
+"""Chooses the next role change from the members' roles, health and failure domains. No I/O.
 
 The goal is three voters in different failure domains, and three stand-bys. Two rules hold for every change:
 
-- A voter loses its vote only after its replacement has one. So three members are three voters, whichever of them fail.
+- A voter loses its vote only after its replacement has one. A three-member cluster therefore keeps three voters,
+  whichever of them fail.
 - Only a stand-by that has caught up becomes a voter.
 """
 
@@ -18,16 +19,19 @@ from dbaccessor.dqlite.protocol.wire import Member, Role
 
 
 class Health(enum.Enum):
-    """The leader's verdict on a member."""
+    """The leader's assessment of a member."""
 
-    HEALTHY = enum.auto()  # It answers and, unless it is a spare, has caught up with the leader's log.
-    UNSURE = enum.auto()  # It is catching up, or has only just failed. It keeps its role, and gets no higher one.
+    HEALTHY = enum.auto()  # It responds and, unless it is a spare, has caught up with the leader's log.
+    UNSURE = enum.auto()  # It is catching up, or has only just failed. It keeps its role, but is not promoted.
     FAILED = enum.auto()  # It has failed for some time, or is about to stop. Another member should take its role.
 
 
 @dataclass(frozen=True)
 class MemberHealth:
-    """One member as the leader sees it. `replicates`: it acknowledges new entries. `domain` is "" if unknown."""
+    """One member as the leader sees it.
+
+    `replicates` is true if it acknowledges new entries. `domain` is "" if unknown.
+    """
 
     member: Member
     health: Health = Health.HEALTHY
@@ -75,32 +79,36 @@ def next_change(cluster: Sequence[MemberHealth], leader_id: int) -> Change | Non
         _fill_standbys(cluster),
         _drop_surplus(_with_role(cluster, Role.STANDBY), quorum.STANDBYS, leader_id, Role.SPARE),
     )
-    due = [change for change in changes if change is not None]
-    return next((change for change in due if not isinstance(change, Wait)), due[0] if due else None)
+    pending = [change for change in changes if change is not None]
+    return next((change for change in pending if not isinstance(change, Wait)), pending[0] if pending else None)
 
 
 def _relieve_leader(voters: Sequence[MemberHealth], leader_id: int) -> Transfer | None:
     # The other voters must be a quorum, or the new leader would depend on the member that has failed.
     healthy = _with_health(voters, Health.HEALTHY)
-    failed = any(voter.member.dqlite_id == leader_id for voter in _with_health(voters, Health.FAILED))
-    if failed and len(healthy) >= quorum.quorum(len(voters)):
+    has_leader_failed = any(voter.member.dqlite_id == leader_id for voter in _with_health(voters, Health.FAILED))
+    if has_leader_failed and len(healthy) >= quorum.quorum(len(voters)):
         return Transfer(healthy[0].member, "the leader has a fault or is leaving")
     return None
 
 
-def _drop_surplus(holders: Sequence[MemberHealth], wanted: int, leader_id: int, lower: Role) -> Assign | Wait | None:
-    """Demote one of `holders` if there are more than `wanted`: a failed one, else one from the fullest domain."""
-    if len(holders) <= wanted:
+def _drop_surplus(
+    holders: Sequence[MemberHealth], target_count: int, leader_id: int, lower_role: Role
+) -> Assign | Wait | None:
+    """Demote one of `holders` if they exceed `target_count`. Prefer a failed one, then one in the fullest domain."""
+    if len(holders) <= target_count:
         return None
     if unsure := _with_health(holders, Health.UNSURE):
-        return _catching_up(unsure)  # It may be the replacement, which cannot vote before it has stored its promotion.
+        return _wait_for_catch_up(
+            unsure
+        )  # It may be the replacement, which cannot vote before it has stored its promotion.
     domains = Counter(holder.domain for holder in holders)
     failed = _with_health(holders, Health.FAILED)
     candidates = [s for s in failed or holders if s.member.dqlite_id != leader_id]
     if not candidates:
         return None
-    chosen = max(reversed(candidates), key=lambda s: (not s.replicates, domains[s.domain]))
-    return Assign(chosen.member, lower, "it has been replaced")
+    candidate = max(reversed(candidates), key=lambda s: (not s.replicates, domains[s.domain]))
+    return Assign(candidate.member, lower_role, "it has been replaced")
 
 
 def _fill_voters(cluster: Sequence[MemberHealth]) -> Assign | Wait | None:
@@ -111,22 +119,22 @@ def _fill_voters(cluster: Sequence[MemberHealth]) -> Assign | Wait | None:
         return None
     if ready := _with_health(standbys, Health.HEALTHY):
         domains = Counter(voter.domain for voter in staying)
-        chosen = min(ready, key=lambda s: domains[s.domain])
-        return Assign(chosen.member, Role.VOTER, f"only {len(staying)} of {quorum.VOTERS} voters are healthy")
+        candidate = min(ready, key=lambda s: domains[s.domain])
+        return Assign(candidate.member, Role.VOTER, f"only {len(staying)} of {quorum.VOTERS} voters are healthy")
     unsure = _with_health(standbys, Health.UNSURE)
-    return _catching_up(unsure) if unsure else None
+    return _wait_for_catch_up(unsure) if unsure else None
 
 
 def _spread_voters(cluster: Sequence[MemberHealth]) -> Assign | None:
     """If two voters share a domain, promote a member of a domain without a voter. `_drop_surplus` does the rest."""
     voters = _with_role(cluster, Role.VOTER)
     domains = {voter.domain for voter in voters}
-    settled = len(voters) == len(_with_health(voters, Health.HEALTHY)) == quorum.VOTERS
-    if not settled or "" in domains or len(domains) == len(voters):
+    is_settled = len(voters) == len(_with_health(voters, Health.HEALTHY)) == quorum.VOTERS
+    if not is_settled or "" in domains or len(domains) == len(voters):
         return None
-    elsewhere = [s for s in cluster if s.health is not Health.FAILED and s.domain not in {"", *domains}]
-    # While a stand-by of such a domain catches up, no spare is promoted beside it.
-    ready = _with_health(_with_role(elsewhere, Role.STANDBY) or elsewhere, Health.HEALTHY)
+    in_other_domains = [s for s in cluster if s.health is not Health.FAILED and s.domain not in {"", *domains}]
+    # While a stand-by in such a domain is catching up, no spare is promoted in addition.
+    ready = _with_health(_with_role(in_other_domains, Role.STANDBY) or in_other_domains, Health.HEALTHY)
     if not ready:
         return None
     member = ready[0].member
@@ -143,7 +151,7 @@ def _fill_standbys(cluster: Sequence[MemberHealth]) -> Assign | None:
     return Assign(min(spares, key=lambda s: domains[s.domain]).member, Role.STANDBY, "it needs a copy of the data")
 
 
-def _catching_up(unsure: Sequence[MemberHealth]) -> Wait:
+def _wait_for_catch_up(unsure: Sequence[MemberHealth]) -> Wait:
     return Wait(f"waiting for {', '.join(s.member.name for s in unsure)} to catch up")
 
 

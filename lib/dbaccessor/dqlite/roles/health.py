@@ -1,7 +1,7 @@
-"""Judges on the leader whether each member answers and stores new entries. Reads no clock, and does no I/O.
+"""Assesses, on the leader, whether each member is responding and storing new entries. Reads no clock and does no I/O.
 
-A member's answers alone prove too little. It also answers if its disk hangs, or if only small packets reach it. So the
-leader notes where its log ends, and measures how long each member takes to acknowledge that entry.
+A response alone proves too little: a member also responds if its disk hangs, or if only small packets reach it. The
+leader therefore records where its log ends, and measures how long each member takes to acknowledge that entry.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ from dbaccessor.timing import Timing
 
 @dataclass(frozen=True)
 class Report:
-    """What a running member says about itself.
+    """A running member's report about itself.
 
-    `members` are those in its own log. `ailing`: its disk has a fault. `retiring`: it is about to stop or to leave.
+    `members` lists the members in its own log. `ailing` means that its disk has a fault, and `retiring` that it is
+    about to stop or leave.
     """
 
     members: tuple[Member, ...] = ()
@@ -31,7 +32,7 @@ class Report:
 
 @dataclass(frozen=True)
 class Survey:
-    """The cluster as its leader sees it. `reports` are by Dqlite id, and lack the members that do not answer.
+    """The cluster as its leader sees it. `reports` is keyed by Dqlite id, and omits unresponsive members.
 
     `progress` is None if raft's messages cannot be parsed, as with an unknown libdqlite.
     """
@@ -63,9 +64,9 @@ class HealthWatch:
 
     Call `judge` about twice a second. It updates these attributes, which name members by Dqlite id:
 
-    - `lagging`: the members that answer, but store no new entries
+    - `lagging`: the members that respond, but store no new entries
     - `refusing`: those of them that keep refusing the leader's messages, so neither disk nor network is the cause
-    - `left_behind`: the failed members without which the leader commits
+    - `left_behind`: the failed members that the leader is committing without
     - `lags`: how many entries each member has not acknowledged, if that is known
     """
 
@@ -78,24 +79,24 @@ class HealthWatch:
         self._term = 0
 
     def judge(self, survey: Survey, now: float) -> list[MemberHealth]:
-        """Return the standing of each member at the monotonic time `now`."""
+        """Return the health of each member at the monotonic time `now`."""
         term, last_index = survey.progress.sent if survey.progress is not None else (0, 0)
-        earlier = self._records if term == self._term else {}
+        previous_records = self._records if term == self._term else {}
         self._term = term
-        self._records = {m.dqlite_id: earlier.get(m.dqlite_id) or _Record() for m in survey.members}
+        self._records = {m.dqlite_id: previous_records.get(m.dqlite_id) or _Record() for m in survey.members}
         for member in survey.members:
             self._measure(member, survey, last_index, now)
         stored = survey.progress.stored if survey.progress is not None else {}
         followers = (m.dqlite_id for m in survey.members if m.role is not Role.SPARE and m.dqlite_id in stored)
         lags = {i: max(0, last_index - stored[i].last_index) for i in followers}
         self.lags = tuple((lags | {survey.leader_id: 0}).items())
-        late = (i for i, record in self._records.items() if now - record.due_since >= survey.timing.lag_seconds)
-        self.lagging = frozenset(late)
+        overdue_ids = (i for i, record in self._records.items() if now - record.due_since >= survey.timing.lag_seconds)
+        self.lagging = frozenset(overdue_ids)
         refused_at = survey.progress.refused_at if survey.progress is not None else {}
         self.refusing = frozenset(
             i for i in self.lagging if now - refused_at.get(i, -math.inf) < survey.timing.hold_seconds
         )
-        cluster = [self._standing(member, survey, now) for member in survey.members]
+        cluster = [self._assess(member, survey, now) for member in survey.members]
         self.left_behind = frozenset(
             s.member.dqlite_id for s in cluster if s.health is Health.FAILED and not s.replicates
         )
@@ -124,17 +125,17 @@ class HealthWatch:
                 record.due_index = last_index
                 record.due_since = now
 
-    def _standing(self, member: Member, survey: Survey, now: float) -> MemberHealth:
+    def _assess(self, member: Member, survey: Survey, now: float) -> MemberHealth:
         record = self._records[member.dqlite_id]
         report = survey.reports.get(member.dqlite_id)
-        lags = member.dqlite_id in self.lagging
+        is_lagging = member.dqlite_id in self.lagging
         # A stand-by that lags may be receiving a large snapshot. Its replacement would have to start from zero.
-        stalls = now - max(record.due_since, record.moved_at) >= survey.timing.stall_seconds
-        faulty = report is None or report.ailing or stalls or (lags and member.role is Role.VOTER)
-        record.faulty_since = min(record.faulty_since, now) if faulty else math.inf
+        is_stalled = now - max(record.due_since, record.moved_at) >= survey.timing.stall_seconds
+        is_faulty = report is None or report.ailing or is_stalled or (is_lagging and member.role is Role.VOTER)
+        record.faulty_since = min(record.faulty_since, now) if is_faulty else math.inf
         if now - record.faulty_since >= survey.timing.hold_seconds or (report is not None and report.retiring):
             health = Health.FAILED
-        elif report is None or faulty:
+        elif report is None or is_faulty:
             health = Health.UNSURE
         elif member.role is Role.SPARE or member.dqlite_id == survey.leader_id:
             health = Health.HEALTHY
@@ -142,5 +143,5 @@ class HealthWatch:
             is_current = now - record.current_at <= survey.timing.hold_seconds
             health = Health.HEALTHY if is_current and set(report.members) == set(survey.members) else Health.UNSURE
         return MemberHealth(
-            member, health, report is not None and not lags, report.domain if report is not None else ""
+            member, health, report is not None and not is_lagging, report.domain if report is not None else ""
         )

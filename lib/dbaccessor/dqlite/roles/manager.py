@@ -1,4 +1,4 @@
-"""Applies changes of roles while the local node leads, one at a time."""
+"""Applies role changes, one at a time, while the local node is the leader."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dbaccessor.support import ticks
 log = logging.getLogger(__name__)
 
 _CHECK_SECONDS = 0.5
-# One change often allows the next within a heartbeat or two. So check more often for this long.
+# One change often enables the next within a heartbeat or two, so check more frequently for this long.
 _BRISK_SECONDS = 1.0
 _BRISK_PAUSE_SECONDS = 0.05
 
@@ -45,9 +45,9 @@ class RoleManager:
 
     Hold `lock` to add or remove a member, because raft accepts only one change of the configuration at a time.
 
-    `pending` says which change is under way or what it waits for, and is "" if there is none. `health` has the
-    latest judgement of the members, and is empty while the node does not lead. `assign` gives the member with
-    this Dqlite id another role.
+    `pending` describes the change in progress or what it is waiting for, and is "" if there is none. `health` holds the
+    latest assessment of the members, and is empty unless the node is the leader. `assign` changes the role of the
+    member with the given Dqlite id.
     """
 
     def __init__(self, leader: Leader, assign: Callable[[int, Role], Awaitable[None]]) -> None:
@@ -74,7 +74,7 @@ class RoleManager:
         self._urgent.set()
 
     async def settle(self, limit_seconds: float) -> None:
-        """Change roles until nothing is left to do, the time is over, or a change fails. Hold `lock` meanwhile."""
+        """Change roles until nothing is left to do, the time is up, or a change fails. The caller must hold `lock`."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + limit_seconds
         try:
@@ -88,7 +88,7 @@ class RoleManager:
             self._failure = str(error)
 
     async def _step(self) -> bool:
-        """Make the next change, judging by new reports and the node's present members. Return whether to go on."""
+        """Make the next change, based on fresh reports and the node's current members. Return whether to continue."""
         await self._leader.poll()
         if (survey := self._leader.survey()) is None:
             return False
@@ -98,8 +98,8 @@ class RoleManager:
                 await self._assign(change.member.dqlite_id, change.role)
                 log.info("%s is now a %s: %s", change.member.name, change.role, change.reason)
             elif isinstance(change, Transfer):
-                own = survey.reports.get(survey.leader_id)
-                is_planned = own is not None and own.retiring and not own.ailing
+                leader_report = survey.reports.get(survey.leader_id)
+                is_planned = leader_report is not None and leader_report.retiring and not leader_report.ailing
                 async with self._leader.drained() if is_planned else nullcontext():
                     await connection.transfer(change.member.dqlite_id)
                 log.warning("handed leadership to %s: %s", change.member.name, change.reason)
@@ -111,8 +111,8 @@ class RoleManager:
         if survey is None:
             self.health = HealthWatch()
         else:
-            standings = self.health.judge(survey, asyncio.get_running_loop().time())
-            change = changes.next_change(standings, survey.leader_id)
+            cluster = self.health.judge(survey, asyncio.get_running_loop().time())
+            change = changes.next_change(cluster, survey.leader_id)
         if change is None:
             self.pending = self._failure = ""
         else:

@@ -1,8 +1,10 @@
-"""Works around faults and gaps of libdqlite. Each module's docstring names the fault, and ends with three lines:
+"""Workarounds for bugs and missing features in libdqlite.
 
-- Versions: the versions of libdqlite that are known to have the fault
-- Test: the test that shows the fault, or that the module fixes it
-- Remove when: what the library must do before the module can go
+Each module's docstring describes the problem, and ends with three lines:
 
-docs/contribute/workarounds.md lists the faults, and the limits that remain.
+- Versions: the libdqlite versions that are known to be affected
+- Test: the test that demonstrates the problem or the fix
+- Remove when: what the library must do before the module can be removed
+
+docs/contribute/workarounds.md lists the problems and the remaining limitations.
 """

@@ -53,13 +53,13 @@ async def send(write: Callable[[bytes], Awaitable[None]], directory: Path) -> No
     """Send the files of the node that runs in `directory`. Raises OSError."""
     await write(b"%d\n" % _total_bytes(directory))
     parts = read(directory)
-    current = ""
-    while (found := await asyncio.to_thread(next, parts, None)) is not None:
-        name, size, part = found
-        if name != current:
+    current_name = ""
+    while (chunk := await asyncio.to_thread(next, parts, None)) is not None:
+        name, size, part = chunk
+        if name != current_name:
             await write(f"{size} {name}\n".encode())
         await write(part)
-        current = name
+        current_name = name
     await write(b"\n")
 
 
@@ -77,30 +77,30 @@ def _closed_after_snapshot(listing: Listing, earlier: Listing) -> list[str]:
 
 def read(directory: Path) -> Iterator[tuple[str, int, bytes]]:
     """Yield the files of a node in parts: (file name, file size, content). The node may run. Raises OSError."""
-    begin = Listing.of(directory)
-    kept = dict[str, IO[bytes]]()
-    done = 0
+    first_listing = Listing.of(directory)
+    open_files = dict[str, IO[bytes]]()
+    copied_count = 0
 
-    def keep(names: Iterable[str]) -> None:
+    def hold_open(names: Iterable[str]) -> None:
         """Open these files now, so that they can be read even if the node deletes them."""
         for name in names:
-            if name not in kept:
-                kept[name] = stack.enter_context((directory / name).open("rb"))
+            if name not in open_files:
+                open_files[name] = stack.enter_context((directory / name).open("rb"))
 
     with contextlib.ExitStack() as stack:
-        keep(name + suffix for *_, name in begin.snapshots[:1] for suffix in (file_format.META_SUFFIX, ""))
+        hold_open(name + suffix for *_, name in first_listing.snapshots[:1] for suffix in (file_format.META_SUFFIX, ""))
         while True:
-            listing, opened = _open_segments(directory)
-            keep(_closed_after_snapshot(listing, begin))
-            if done == len(kept):
+            listing, open_segments = _open_segments(directory)
+            hold_open(_closed_after_snapshot(listing, first_listing))
+            if copied_count == len(open_files):
                 break
-            for name, file in [*kept.items()][done:]:
+            for name, file in [*open_files.items()][copied_count:]:
                 size = os.fstat(file.fileno()).st_size
                 while part := file.read(_PART_BYTES):
                     yield name, size, part
-                    keep(_closed_after_snapshot(Listing.of(directory), begin))
-                done += 1
-    yield from ((name, len(content), content) for name, content in opened if content)
+                    hold_open(_closed_after_snapshot(Listing.of(directory), first_listing))
+                copied_count += 1
+    yield from ((name, len(content), content) for name, content in open_segments if content)
 
 
 def _open_segments(directory: Path) -> tuple[Listing, list[tuple[str, bytes]]]:
@@ -112,11 +112,11 @@ def _open_segments(directory: Path) -> tuple[Listing, list[tuple[str, bytes]]]:
     for _ in range(_ATTEMPTS):
         listing = Listing.of(directory)
         try:
-            found = [(name, (directory / name).read_bytes()) for _, name in reversed(listing.opened)]
+            segments = [(name, (directory / name).read_bytes()) for _, name in reversed(listing.opened)]
         except FileNotFoundError:
             continue
         if Listing.of(directory) == listing:
-            return listing, found[::-1]
+            return listing, segments[::-1]
     raise OSError(f"the log in {directory} is changing too fast to be copied")
 
 
@@ -130,23 +130,23 @@ async def fetch(
 ) -> bool:
     """Receive a member's files, and write them to `directory`. If there is less data than `min_bytes`, return False.
 
-    `show` gets two numbers: the bytes received, and the bytes expected. Raises OSError if the copy is not complete.
-    A temporary copy is never synced, and need not reach the disk.
+    `show` is called with the number of bytes received and expected. Raises OSError if the copy is not complete. A
+    temporary copy is never synced, and need not reach the disk.
     """
-    done = 0
-    total = _number(await _read_line(reader))
-    if total < min_bytes:
+    received_bytes = 0
+    total_bytes = _parse_size(await _read_line(reader))
+    if total_bytes < min_bytes:
         return False
     while line := await _read_line(reader):
         size, _, name = line.partition(" ")
         if not file_format.is_raft_file(name):
             raise ConnectionError(f"{name!r} is not a Raft data file")
         with (directory / name).open("xb", buffering=0) as file:
-            for left in range(_number(size), 0, -_PART_BYTES):
-                part = await _in_time(reader.readexactly(min(left, _PART_BYTES)))
+            for remaining_bytes in range(_parse_size(size), 0, -_PART_BYTES):
+                part = await _read_with_timeout(reader.readexactly(min(remaining_bytes, _PART_BYTES)))
                 await asyncio.to_thread(_append, file, part, is_temporary)
-                done += len(part)
-                show(done, max(done, total))
+                received_bytes += len(part)
+                show(received_bytes, max(received_bytes, total_bytes))
     return True
 
 
@@ -157,16 +157,16 @@ def _append(file: IO[bytes], part: bytes, is_temporary: bool) -> None:
 
 
 async def _read_line(reader: asyncio.StreamReader) -> str:
-    return (await _in_time(reader.readuntil(b"\n"))).decode("ascii", "replace").strip()
+    return (await _read_with_timeout(reader.readuntil(b"\n"))).decode("ascii", "replace").strip()
 
 
-def _number(text: str) -> int:
+def _parse_size(text: str) -> int:
     if not text.isdecimal():
         raise ConnectionError(f"{text!r} is not a valid size")
     return int(text)
 
 
-async def _in_time(reading: Awaitable[_T]) -> _T:
+async def _read_with_timeout(reading: Awaitable[_T]) -> _T:
     try:
         async with asyncio.timeout(_PART_SECONDS):
             return await reading

@@ -1,10 +1,10 @@
-"""Ends a raft connection whose peer has gone silent, which libdqlite notices only when a write fails.
+"""Closes a raft connection whose peer has gone silent, which libdqlite only notices when a write fails.
 
-While the network is cut, the kernel retransmits lost data after longer and longer pauses. So after a cut of two
-seconds, a connection can stay silent for two more. If the leader loses another voter in this time, it has no majority,
-and steps down. So `DeadLinks` ends a silent connection early. Raft then connects again at once, and retries until it
-succeeds. The kernel's TCP_USER_TIMEOUT cannot do this job: such a short timeout would also end the connection to a live
-peer that reads nothing, and an idle connection after a single lost keepalive probe.
+During a network outage, the kernel retransmits with exponential backoff, so a two-second outage can leave a connection
+silent for two more seconds. If the leader loses another voter in that time, it has no majority and steps down.
+`DeadLinks` therefore closes a silent connection early. Raft reconnects immediately, and retries until it succeeds.
+TCP_USER_TIMEOUT is unsuitable, because such a short timeout would also close the connection to a live peer that is not
+reading, and an idle connection after a single lost keepalive probe.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/member/test_silent_network.py
@@ -23,25 +23,25 @@ from typing import Final
 from dbaccessor.support import ticks
 
 _POLL_SECONDS: Final = 0.25
-# End a connection after this many unanswered TCP retransmissions in a row. The kernel first retransmits after 0.2 s
-# (later on a slow network), and then doubles the pause each time.
+# Close a connection after this many unanswered TCP retransmissions in a row. The kernel first retransmits after 0.2 s
+# (later on a slow network), and then doubles the interval each time.
 _ATTEMPTS: Final = 2
-# `DeadLinks` leaves a connection with this much unacknowledged data to the kernel's timeout. So much data is a snapshot
-# (many seconds of heartbeats are smaller), and on a new connection a snapshot would start again from its first byte.
-_MUCH_BYTES: Final = 256 * 1024
+# A connection with this much unacknowledged data is left to the kernel's timeout. That much data must be a snapshot
+# (many seconds of heartbeats are smaller), which would restart from its first byte on a new connection.
+_MAX_UNACKNOWLEDGED_BYTES: Final = 256 * 1024
 # The beginning of struct tcp_info (linux/tcp.h). The third byte counts retransmissions. The fourth counts probes, which
-# the kernel sends if it has no data, or if the peer's buffer is full. A living peer always answers them.
+# the kernel sends if it has no data, or if the peer's buffer is full. A live peer always answers them.
 _INFO_BYTES: Final = 8
 
 
 class DeadLinks:
-    """Ends connections whose peer has gone silent. Only the proxy's thread uses it."""
+    """Closes connections whose peer has gone silent. Only the proxy's thread uses it."""
 
     def __init__(self) -> None:
         self._connections: dict[socket.socket, Callable[[], object]] = {}
 
     def add(self, connection: socket.socket, end: Callable[[], object]) -> None:
-        """Watch this connection until it is closed. `end` ends it."""
+        """Watch this connection until it is closed. `end` is called to close it."""
         self._connections[connection] = end
 
     async def watch(self) -> None:
@@ -51,16 +51,16 @@ class DeadLinks:
             self.poll()
 
     def poll(self) -> None:
-        """End each connection that has unacknowledged data and a silent peer."""
+        """Close each connection that has unacknowledged data and a silent peer."""
         self._connections = {c: end for c, end in self._connections.items() if c.fileno() >= 0}
         for connection, end in self._connections.items():
             attempts = max(connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO_BYTES)[2:4])
-            if attempts >= _ATTEMPTS and 0 < _waiting_bytes(connection) < _MUCH_BYTES:
+            if attempts >= _ATTEMPTS and 0 < _unacknowledged_bytes(connection) < _MAX_UNACKNOWLEDGED_BYTES:
                 # Make the kernel discard the queued data, so that it cannot arrive after data on the next connection.
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1)
                 end()
 
 
-def _waiting_bytes(connection: socket.socket) -> int:
+def _unacknowledged_bytes(connection: socket.socket) -> int:
     """Return how many bytes the peer has not acknowledged. Some may not have been sent yet."""
     return int(struct.unpack("i", fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)))[0])

@@ -1,8 +1,9 @@
-"""Closes a connection safely in the middle of an answer, by reading and discarding the rest of the answer.
+"""Safely closes a connection in the middle of a response, by reading and discarding the rest of the response.
 
-A node sends an answer of more than 4 KiB in parts, and notices a closed connection only between requests. The query
-would keep its read lock for ever, and the node would abort in `db__close` when it stops. So the client shuts down its
-sending half, reads until the node closes, and only then closes. The proxy does the same for a remote client.
+A node sends responses larger than 4 KiB in parts, and only notices a closed connection between requests. The query
+would hold its read lock forever, and the node would abort in `db__close` when it stops. The client therefore shuts down
+its sending half, reads until the node closes the connection, and only then closes its own end. The proxy does the same
+for remote clients.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/dqlite/test_connection.py
@@ -24,7 +25,10 @@ _MAX_BYTES = 1 << 30
 
 
 def leave(writer: asyncio.StreamWriter) -> None:
-    """Take over the writer's socket, then drain and close it in the background. Returns at once and never raises."""
+    """Take over the writer's socket, then drain and close it in the background.
+
+    Returns immediately and never raises.
+    """
     transport = writer.transport
     if transport.is_closing():
         return

@@ -1,6 +1,6 @@
-"""Moves a node that has no leader into a later term, because raft trusts that no disk is ever rolled back.
+"""Moves a leaderless node to a later term, because raft assumes that disks are never rolled back.
 
-The node gets a vote request for that term in the name of another member. It refuses the vote, but enters the term.
+The node is sent a vote request for that term on behalf of another member. It refuses the vote, but enters the term.
 
 Versions: all
 Test: tests/functional/dbaccessor/member/test_set_back.py
@@ -19,17 +19,17 @@ from dbaccessor.timing import Timing
 
 
 async def skip_terms(node: LocalNode, timing: Timing) -> None:
-    """Bring a node that has just started into a term that no leader has used yet, unless it follows a leader.
+    """Move a newly started node to a term that no leader has used yet, unless it is following a leader.
 
-    If a majority of the disks was rolled back to an old state, their nodes could elect a leader in a term that an
-    earlier leader has used. Raft would then take two different entries for the same one, because their index and
-    term are equal. So the new term is made from the clock, which gives a later term than all earlier ones.
+    If a majority of the disks were rolled back, their nodes could elect a leader in a term that an earlier leader has
+    used. Raft would then treat two different entries as the same, because their index and term match. The new term is
+    therefore derived from the clock, which makes it later than all previous terms.
     """
     await enter(int(time.time()) * TERMS_OF_A_START, node, timing)
 
 
 async def enter(term: int, node: LocalNode, timing: Timing) -> None:
-    """Bring the node into this term, unless it has a leader or is in a later one."""
+    """Move the node to this term, unless it has a leader or is already in a later term."""
     probe = await node.probe(timing.ask_seconds)
     other = None if probe is None else next((m for m in probe.members if m.dqlite_id != node.dqlite_id), None)
     if probe is not None and not probe.leader and other is not None:

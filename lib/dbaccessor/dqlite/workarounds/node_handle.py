@@ -1,4 +1,4 @@
-"""Creates the library's node objects, but first checks for faults that would make the library crash or leak.
+"""Creates libdqlite node objects, after checking for conditions that would make the library crash or leak.
 
 Versions: seen with 1.18.7
 Test: tests/unit/dbaccessor/dqlite/test_node.py
@@ -42,8 +42,8 @@ def create(library: native.Library, dqlite_id: int, name: str, directory: Path) 
         raise RuntimeError(
             f"a new process is needed to create a node, because libdqlite failed in this one: {_failures[0]}"
         )
-    _ask_for_room(directory)
-    _ask_for_descriptors()
+    _check_disk_space(directory)
+    _check_descriptors()
     out = library.ffi.new("dqlite_node **")
     code = library.c.dqlite_node_create(dqlite_id, name.encode(), os.fsencode(directory), out)
     handle = out[0]
@@ -60,7 +60,7 @@ def create(library: native.Library, dqlite_id: int, name: str, directory: Path) 
     return handle
 
 
-def _ask_for_room(directory: Path) -> None:
+def _check_disk_space(directory: Path) -> None:
     """Raise NotReady if no file can be created in `directory`. The library would fail too, and may corrupt memory."""
     try:
         with tempfile.TemporaryFile(dir=directory) as file:
@@ -69,15 +69,15 @@ def _ask_for_room(directory: Path) -> None:
         raise errors.NotReady(f"cannot create a file in {directory}: {error.strerror or error}") from error
 
 
-def _ask_for_descriptors() -> None:
+def _check_descriptors() -> None:
     """Raise NotReady if too few file descriptors are free.
 
     If libdqlite 1.18.7 runs out of them, it crashes (SIGSEGV), or keeps its address in use until the process ends.
     """
-    with contextlib.ExitStack() as held:
+    with contextlib.ExitStack() as stack:
         try:
             for _ in range(_DESCRIPTORS):
-                held.enter_context(Path(os.devnull).open("rb"))
+                stack.enter_context(Path(os.devnull).open("rb"))
         except OSError as error:
             raise errors.NotReady(
                 f"fewer than {_DESCRIPTORS} file descriptors are available: {error.strerror}"
@@ -85,6 +85,7 @@ def _ask_for_descriptors() -> None:
 
 
 def check(library: native.Library, handle: Any, operation: str, code: int, *, passes: bool = False) -> None:
+    """Raise the library's error if `code` is not 0. `passes` marks the failure as temporary."""
     if code != 0:
         raise errors.from_library(operation, int(code), message(library, handle), passes=passes)
 

@@ -4,13 +4,14 @@ At every heartbeat, the leader resends all unacknowledged entries. A new leader 
 that has not answered yet. The library queues these messages during a partition: after two seconds, there can be a
 hundred of several megabytes each. The follower must read them all before it acknowledges a new entry.
 
-A connection either delivers all bytes in order or ends, so one copy is enough. But after `pause_seconds`, the next copy
-is forwarded, because the acknowledgement may be lost, and because the follower must hear from its leader.
+A connection either delivers all bytes in order or closes, so one copy is enough. After `pause_seconds`, however, the
+next copy is forwarded, because the acknowledgement may have been lost and the follower must hear from its leader.
 
 A follower whose disk fails never acknowledges. The duplicates then grow with the log, until the library queues them
-faster than they can be dropped, and the queue keeps every new entry in the leader's memory. So the connection ends
-after `timeout_seconds` of duplicates. The library then discards its queue, and connects again at once. Duplicates of
-acknowledged entries do not count: on a slow link, the entries that the follower needs next are queued behind them.
+faster than they can be dropped, and the queue keeps every new entry in the leader's memory. The connection is therefore
+closed after `timeout_seconds` of duplicates. The library then discards its queue, and reconnects immediately.
+Duplicates of acknowledged entries do not count: on a slow link, the entries that the follower needs next are queued
+behind them.
 
 Versions: seen with 1.18.7
 Test: tests/unit/dbaccessor/dqlite/workarounds/test_raft_repeats.py
@@ -50,32 +51,32 @@ class Repeats:
         self._timeout_seconds = timeout_seconds
         self._clock = clock
         self._messages = Messages()
-        self._passes = True
+        self._is_forwarding = True
         self._has_given_up = False
         # Identifies the last large message: its term, and the log index before its entries.
         self._last: tuple[int, ...] = ()
-        self._passed_at = float("-inf")  # The time at which payload was last forwarded.
-        self._repeated_since: float | None = None  # Since when `_last` is repeated without an acknowledgement.
+        self._forwarded_at = float("-inf")  # The time at which payload was last forwarded.
+        self._repeated_since: float | None = None  # When `_last` began repeating without an acknowledgement.
 
     def without(self, data: memoryview) -> Pieces:
-        """Take the leader's next bytes, in any amount. Return the pieces to send to the follower now.
+        """Process the leader's next bytes, and return the pieces to forward to the follower, without duplicates.
 
-        Raises ConnectionError if the connection has to end.
+        Raises ConnectionError if the connection must be closed.
         """
         if self._has_given_up:  # Raise one call late, so that the follower gets the last forwarded message whole.
             raise ConnectionAbortedError("the follower is not acknowledging entries")
-        kept: Pieces = []
+        forwarded: Pieces = []
         for part, message in self._messages.feed(data):
             if message is not None:
                 self._on_message(message)
-                self._passes = self._is_news(message)
-            elif self._passes:
-                self._passed_at = self._clock()
-            if self._passes:
-                kept.append((part, message))
-        return kept
+                self._is_forwarding = self._should_forward(message)
+            elif self._is_forwarding:
+                self._forwarded_at = self._clock()
+            if self._is_forwarding:
+                forwarded.append((part, message))
+        return forwarded
 
-    def _is_news(self, message: Message) -> bool:
+    def _should_forward(self, message: Message) -> bool:
         if self._has_given_up:
             return False
         if message.kind != protocol.APPEND_ENTRIES or message.payload_bytes < _LARGE_BYTES:
@@ -88,4 +89,4 @@ class Repeats:
         if self._repeated_since is None or self._stored() > message.words[1]:
             self._repeated_since = now
         self._has_given_up = now >= self._repeated_since + self._timeout_seconds
-        return not self._has_given_up and now >= self._passed_at + self._pause_seconds
+        return not self._has_given_up and now >= self._forwarded_at + self._pause_seconds

@@ -1,11 +1,11 @@
 """Decides whether a client may begin a read transaction now, so that readers never cause a failover.
 
-libdqlite empties the write-ahead log only right after a commit, and only if nothing reads at that moment. Transactions
-that overlap never leave such a moment, and `wal_watch` would hand leadership over. So once the log is long, new ones
-wait until the open ones have ended. The waiting clients commit empty transactions, because all writers may be among
-them. The gate also keeps some of the proxy's connections free for writers.
+libdqlite only checkpoints the write-ahead log right after a commit, and only if there are no readers at that moment.
+With overlapping transactions that never happens, and `wal_watch` would hand over leadership. Once the log is long, new
+read transactions therefore wait for the open ones to finish. The waiting clients commit empty transactions, because all
+the writers may be among them. The gate also reserves some of the proxy's connections for writers.
 
-`dbaccessor.client.sync.snapshot` asks by calling FUNCTION, which `Admissions` answers.
+`dbaccessor.client.sync.snapshot` requests admission by calling FUNCTION, which `Admissions` implements.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/client/test_snapshot.py
@@ -26,15 +26,15 @@ FUNCTION: Final = "ha_controller_admit_reader"
 # A related application has 128 connections, and all other clients together have 384.
 MAX_PER_DATABASE = 96
 MAX_IN_ALL = 256
-# The gate closes each time that the log has grown by so much (16 MiB), which is before `wal_watch` acts.
+# The gate closes each time the log has grown by this much (16 MiB), which is before `wal_watch` acts.
 CLOSING_FRAMES = 4_000
-# From this length on (128 MiB), `wal_watch` ends slow reads. Until then, it is useless to wait for one.
+# `wal_watch` aborts slow reads once the log is this long (128 MiB). Before that, waiting for one is pointless.
 HUGE_FRAMES = 32_000
 SLOW_SECONDS = 2.0
 MAX_CLOSED_SECONDS = 4.0
 _COMMIT_PAUSE_SECONDS = 0.05
-_FIRST_READ_SECONDS: Final = 1.0  # An admitted client counts as reading for so long, because it will soon begin.
-_COUNT_PAUSE_SECONDS: Final = 0.05  # Many waiting clients must not keep the member busy.
+_FIRST_READ_SECONDS: Final = 1.0  # A newly admitted client counts as reading for this long.
+_COUNT_PAUSE_SECONDS: Final = 0.05  # Limits the load that many waiting clients put on the member.
 
 
 class Verdict(enum.IntEnum):
@@ -55,7 +55,10 @@ class Gate:
     _commits_at: float = -math.inf
 
     def admit(self, now: float, frames: int, open_since: Sequence[float], count_in_all: int) -> Verdict:
-        """`open_since` has the start of each open read transaction of this database, whose log has `frames`."""
+        """Decide whether a new read transaction may begin on this database.
+
+        `frames` is the length of its log, and `open_since` holds the start time of each open read transaction.
+        """
         if len(open_since) >= MAX_PER_DATABASE or count_in_all >= MAX_IN_ALL:
             return Verdict.CROWDED
         has_slow_reader = now - min(open_since, default=now) > SLOW_SECONDS
@@ -76,7 +79,7 @@ class Gate:
 class Admissions:
     """The gates of all databases in this process. Any thread may call `admit`.
 
-    `reading_clients` returns for each open client whether it reads now.
+    `reading_clients` returns, for each connected client, whether it is currently reading.
     """
 
     def __init__(self, reading_clients: Callable[[], Mapping[int, bool]]) -> None:
@@ -88,7 +91,7 @@ class Admissions:
         self._lock = threading.Lock()
 
     def admit(self, client: int, database: Hashable, frames: int) -> Verdict:
-        """Decide whether this client may begin a read transaction on a database whose log has `frames`."""
+        """Decide whether this client may begin a read transaction on a database whose log is `frames` long."""
         with self._lock:
             now = time.monotonic()
             self._admitted.pop(client, None)

@@ -26,24 +26,24 @@ PAGE_BYTES: Final = 4096
 # SQLite skips the page at 1 GiB. An unpatched libdqlite, and the engine up to 0.5.0, compute that offset in 32 bits,
 # and so lose a page at 5 GiB. A larger database can still be restored and read.
 MAX_DATABASE_BYTES = 5 << 30
-# For a connection that never commits, and needs new pages also in a full database.
+# For a connection that never commits, but needs new pages even in a full database.
 UNLIMITED_PRAGMA: Final = "PRAGMA max_page_count = 1073741823"
 
 MIN_DEFAULT_VALUE_BYTES = 128 << 20
 # SQLITE_MAX_LENGTH, which no connection can exceed.
 MAX_VALUE_BYTES: Final = 1_000_000_000
 
-# Of the 512 MiB that docs/how-to/sizing.md advises, the rest is for the program, raft's log and the queues.
+# docs/how-to/sizing.md recommends 512 MiB. The remainder is for the program, raft's log and the queues.
 MIN_STATEMENTS_BYTES = 192 << 20
 
 
 def for_commit(latency_ms: int, *, alone: bool) -> int:
     """Return how many bytes one transaction may change. The node rolls a larger one back.
 
-    A transaction is one message to each member, and the member answers the leader only when it has stored all of it.
-    If that takes longer than an election timeout, the leader steps down, and the outcome is unknown. libdqlite never
-    delivers a message of more than 500 MiB, so such a transaction would block all later ones. The only member of a
-    cluster has a higher limit, because it sends nothing.
+    A transaction is one message to each member, and the member only responds to the leader once it has stored all of
+    it. If that takes longer than an election timeout, the leader steps down, and the outcome is unknown. libdqlite
+    never delivers a message of more than 500 MiB, so such a transaction would block all later ones. The only member of
+    a cluster has a higher limit, because it sends nothing.
     """
     if alone:
         return MAX_LONE_COMMIT_BYTES
@@ -58,9 +58,9 @@ max_value_mib: int | None = None
 def for_value(database_bytes: int) -> int:
     """Return how many bytes one value or row may have on the leader, in a database of this size.
 
-    SQLite's own limit is 1 GB, which a wrong join under `group_concat` reaches with a few megabytes of data. SQLite
-    also refuses to read a stored value above the limit. So the default covers all that the database holds, or can be
-    given.
+    SQLite's own limit is 1 GB, which a faulty join under `group_concat` can reach with a few megabytes of data. SQLite
+    also refuses to read a stored value that exceeds the limit, so the default covers anything that the database
+    contains or that one transaction can write.
     """
     if max_value_mib is not None:
         return min(MAX_VALUE_BYTES, max_value_mib << 20)
@@ -76,7 +76,7 @@ def for_statements() -> int:
 
 
 def database_warning(name: str, size_bytes: int) -> str | None:
-    """Return what the owner of a restored or imported database must know about its size."""
+    """Return a warning if a restored or imported database is too large to grow, or None."""
     if size_bytes < MAX_DATABASE_BYTES:
         return None
     return (

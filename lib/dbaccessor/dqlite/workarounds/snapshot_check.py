@@ -1,7 +1,8 @@
 """Checks a database that a node has loaded from a snapshot, with `dbaccessor.sql.page_check`.
 
-At a start, and when a follower installs a snapshot, libdqlite would run `PRAGMA quick_check` on each database. It takes
-any complaint for corruption, also one about a CHECK that has expired. No member could then start again.
+On startup, and when a follower installs a snapshot, libdqlite would run `PRAGMA quick_check` on each database. It
+treats any reported problem as corruption, even a time-dependent CHECK constraint that no longer holds. No member could
+then restart.
 
 Versions: from 1.18.4 on. 1.18.1 checks no pages
 Test: tests/functional/dbaccessor/dqlite/test_snapshot_check.py
@@ -35,7 +36,7 @@ class _Failed(Exception):
 
 
 class Check:
-    """Uses the SQLite of the libdqlite at `path`. Its calls release the GIL, because a check can take seconds."""
+    """Checks pages with the SQLite of the libdqlite at `path`. Calls release the GIL, because they can take seconds."""
 
     def __init__(self, path: str) -> None:
         library = ctypes.CDLL(path)
@@ -52,16 +53,16 @@ class Check:
         self._finalize = declare("finalize", c_int, c_void_p)
 
     def result_code(self, name: bytes, vfs: bytes) -> int:
-        """Return SQLite's result code for the database `name` of the node with this VFS: 0 if its pages are sound."""
+        """Return SQLite's result code for the database `name` of the node with this VFS: 0 if its pages are intact."""
         try:
-            found = self._damage(name, vfs)
+            problem = self._damage(name, vfs)
             code = _CORRUPT
         except _Failed as error:
-            found = str(error)
+            problem = str(error)
             code = error.code if error.code in (_BUSY, _NOMEM) else _CORRUPT
-        if found is None:
+        if problem is None:
             return 0
-        log.error("cannot load database %s from the snapshot: %s", name.decode(errors="replace"), found)
+        log.error("cannot load database %s from the snapshot: %s", name.decode(errors="replace"), problem)
         return code
 
     def _damage(self, name: bytes, vfs: bytes) -> str | None:

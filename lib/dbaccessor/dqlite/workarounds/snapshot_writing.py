@@ -1,4 +1,4 @@
-"""Makes the kernel write a new snapshot to the disk early, and reports changes of the node's files.
+"""Starts writeback of a new snapshot early, and reports changes to the node's directory.
 
 The library flushes a snapshot only when it is complete, which blocks all writes. `dbaccessor.dqlite.raft.snapshot_pace`
 chooses the interval between snapshots.
@@ -28,7 +28,10 @@ _LARGE_BYTES: Final = 8 << 20
 
 
 class SnapshotWriting:
-    """Calls `on_change` in a thread when a file in `directory` has appeared or gone."""
+    """Watches `directory` for snapshots being written.
+
+    Calls `on_change` in a thread when a file appears or disappears.
+    """
 
     def __init__(self, directory: Path, on_change: Callable[[], None] = lambda: None) -> None:
         self._directory = directory
@@ -39,8 +42,8 @@ class SnapshotWriting:
         while True:
             await ticks.next_tick(_POLL_SECONDS)
             await self._report_change()
-            while growing := self._growing():
-                await asyncio.to_thread(_begin_writing, growing)
+            while paths := self._list_growing_snapshots():
+                await asyncio.to_thread(_begin_writing, paths)
                 await asyncio.sleep(_WRITE_SECONDS)
                 await self._report_change()
 
@@ -50,7 +53,7 @@ class SnapshotWriting:
             if before != self._names:
                 await asyncio.to_thread(self._on_change)
 
-    def _growing(self) -> list[str]:
+    def _list_growing_snapshots(self) -> list[str]:
         """Return the paths of the large snapshots that the node is writing."""
         try:
             with os.scandir(self._directory) as entries:

@@ -1,14 +1,14 @@
-"""Keeps the leader's write-ahead log short, by ending slow reads, handing leadership over or restarting the node.
+"""Keeps the leader's write-ahead log short by aborting slow reads, handing over leadership or restarting the node.
 
-A checkpoint needs a moment without readers. A slow read may keep it away until the log has `HUGE_FRAMES`. Then that
-read ends with an error of its own, and the leader stays.
+A checkpoint needs a moment without readers. A slow read may block checkpoints until the log reaches `HUGE_FRAMES`. That
+read is then aborted with a specific error, and the leader does not change.
 
-While short reads overlap all the time, the log grows too. Then every node needs more memory, and reads take longer
-(docs/contribute/workarounds.md). But a node that stops leading has no more readers, and its log is soon empty. So a
-leader whose log stays long hands leadership to another voter. In a cluster of one or two controllers, often no other
-voter can lead. Then this module restarts the node instead, but only once the log reaches `HUGE_FRAMES`.
+The log also grows while short reads constantly overlap. Every node then needs more memory, and reads get slower
+(docs/contribute/workarounds.md). A node that steps down has no readers, so its log is soon emptied. A leader whose log
+stays long therefore hands leadership to another voter. In a cluster of one or two controllers, there is often no other
+voter that can take over. In that case the node is restarted instead, but only once the log reaches `HUGE_FRAMES`.
 
-A handover needs the other voters to be a majority by themselves. A node that would fail to start again, for example
+A handover requires the other voters to form a majority on their own. A node that would fail to start again, for example
 because its certificate has expired, is never restarted.
 
 Versions: seen with 1.18.7; before 1.18.2, the length of the log cannot be read
@@ -41,13 +41,13 @@ _POLLS = 5
 _SLOW_POLLS = 2
 # The pause after a handover or a restart. Each needs some time to take effect, and must not be repeated before that.
 _PAUSE_SECONDS = 5.0
-_AGAIN_SECONDS = 1.0
+_RETRY_SECONDS = 1.0
 
 
 class WalWatch:
     """Watches the write-ahead logs of this node. `frames` is the longest one's length, None unless the node leads.
 
-    - `leads` returns None while a running node does not answer.
+    - `leads` returns None while a running node is not responding.
     - `hand_over` returns the new leader, "" for none. It and `restart` may raise DbAccessorError or OSError.
     - `on_relief` gets "reader", "handover" or "restart".
     """
@@ -66,12 +66,12 @@ class WalWatch:
         self._hand_over = hand_over
         self._restart = restart
         self._on_relief = on_relief
-        self._led = False
-        self._long_looks = 0
+        self._is_leader = False
+        self._growth_polls = 0
         # The tokens of the reads that were ended since the log became long, each with the log's length at that time.
         self._ended: dict[int, int] = {}
         self._not_before = float("-inf")
-        self._trouble = ""
+        self._last_error = ""
 
     async def run(self) -> None:
         while True:
@@ -80,21 +80,21 @@ class WalWatch:
 
     async def poll(self) -> None:
         """Check the log's length, and relieve the log if needed. Logs node and cluster errors, without raising."""
-        # Keep the previous `_led` while a running node does not answer: it may only be busy with writes.
+        # Keep the previous `_is_leader` while a running node is not responding: it may only be busy with writes.
         if (leads := self._leads()) is not None:
-            self._led = leads
+            self._is_leader = leads
         before = self.frames or 0
-        self.frames = self._guards.longest_log_frames() if self._led else None
+        self.frames = self._guards.longest_log_frames() if self._is_leader else None
         frames = self.frames or 0
         if frames < LONG_FRAMES:
-            self._long_looks = 0
+            self._growth_polls = 0
             self._ended.clear()
         elif self._handle_slow_reads(frames, has_grown=frames > before):
-            self._long_looks = 0
+            self._growth_polls = 0
         elif frames > before:
-            self._long_looks += 1
+            self._growth_polls += 1
         now = asyncio.get_running_loop().time()
-        if self._long_looks < _POLLS or now < self._not_before:
+        if self._growth_polls < _POLLS or now < self._not_before:
             return
         try:
             successor = await self._hand_over()
@@ -114,24 +114,24 @@ class WalWatch:
                 self._on_relief("restart")
             else:
                 return
-            self._not_before, self._trouble = asyncio.get_running_loop().time() + _PAUSE_SECONDS, ""
+            self._not_before, self._last_error = asyncio.get_running_loop().time() + _PAUSE_SECONDS, ""
         except (errors.DbAccessorError, OSError) as error:
-            self._not_before = now + _AGAIN_SECONDS
-            if str(error) != self._trouble:  # Log a problem only once: it may last for days.
+            self._not_before = now + _RETRY_SECONDS
+            if str(error) != self._last_error:  # Log a problem only once: it may last for days.
                 log.warning("the write-ahead log has %d frames and cannot be emptied yet: %s", frames, error)
-            self._trouble = str(error)
+            self._last_error = str(error)
 
     def _handle_slow_reads(self, frames: int, *, has_grown: bool) -> bool:
-        """End the slow reads that make a huge log grow. Return whether slow reads explain the log's length."""
-        slow = [read for read in self._guards.long_reads(LONG_FRAMES) if read.polls >= _SLOW_POLLS]
+        """Abort the slow reads that make a huge log grow. Return whether slow reads explain the log's length."""
+        slow_reads = [read for read in self._guards.long_reads(LONG_FRAMES) if read.polls >= _SLOW_POLLS]
         if frames < HUGE_FRAMES:
-            return bool(slow)
-        blocking = [read for read in slow if read.frames >= HUGE_FRAMES]
-        for read in blocking if has_grown else ():
+            return bool(slow_reads)
+        blocking_reads = [read for read in slow_reads if read.frames >= HUGE_FRAMES]
+        for read in blocking_reads if has_grown else ():
             self._guards.end_read(read.token)
             if read.token not in self._ended:
                 self._ended[read.token] = frames
                 log.warning("the write-ahead log has %d frames because of a slow read: aborting that read", read.frames)
                 self._on_relief("reader")
-        # If the log has doubled all the same, new reads overlap the ended ones, and only a handover helps.
-        return bool(blocking) and frames < 2 * min(self._ended.values(), default=frames)
+        # If the log has doubled anyway, new reads are overlapping the aborted ones, and only a handover helps.
+        return bool(blocking_reads) and frames < 2 * min(self._ended.values(), default=frames)

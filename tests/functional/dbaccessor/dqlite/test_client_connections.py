@@ -1,4 +1,4 @@
-"""The member limits its clients' values, ends a slow read, and frees a node that waits for a statement."""
+"""The member limits value sizes, aborts slow reads, and unblocks a node that is waiting for a statement."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def test_the_default_length_covers_every_stored_value_and_no_more(nodes: InProce
 
 
 class Log:
-    """A real watch on a log that is huge at 1,200 frames. `reliefs` is what the watch has done."""
+    """A real `WalWatch` for which a log is huge at 1,200 frames. `reliefs` records its actions."""
 
     def __init__(self) -> None:
         self.reliefs: list[str] = []
@@ -123,7 +123,7 @@ def log(threaded: InProcess, monkeypatch) -> Log:
     return Log()
 
 
-def test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays(nodes: InProcess, log: Log):
+def test_slow_query_is_aborted_at_a_huge_log_without_a_handover(nodes: InProcess, log: Log):
     async def story() -> None:
         async with client(nodes, writes=True) as writer, client(nodes) as reader, client(nodes) as idle:
             async with running(reader.query(ENDLESS)) as query:
@@ -140,7 +140,7 @@ def test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays(nodes: InProcess, 
 
 
 @unpatched
-def test_a_transaction_that_begins_while_the_slow_one_is_ended_keeps_its_snapshot(threaded: InProcess, monkeypatch):
+def test_transaction_that_begins_while_the_slow_one_is_aborted_keeps_its_snapshot(threaded: InProcess, monkeypatch):
     threaded.found()
     is_intercepted = CONNECTIONS._is_intercepted
 
@@ -172,7 +172,7 @@ def test_a_transaction_that_begins_while_the_slow_one_is_ended_keeps_its_snapsho
     asyncio.run(story())
 
 
-def test_an_ended_transaction_reads_no_newer_data_and_other_databases_go_on(nodes: InProcess, log: Log):
+def test_aborted_transaction_reads_no_newer_data_and_other_databases_are_unaffected(nodes: InProcess, log: Log):
     async def story() -> None:
         async with client(nodes, writes=True) as writer, client(nodes) as reader, client(nodes, database="b") as other:
             for each in (reader, other):
@@ -193,7 +193,7 @@ def test_an_ended_transaction_reads_no_newer_data_and_other_databases_go_on(node
 
 
 @pytest.mark.parametrize("doing", ["a query", "a query for all columns", "a query in a block", "nothing in a block"])
-def test_an_ended_read_is_told_why_and_is_not_retried(nodes: InProcess, log: Log, monkeypatch, doing: str):
+def test_aborted_read_reports_the_cause_and_is_not_retried(nodes: InProcess, log: Log, monkeypatch, doing: str):
     monkeypatch.setattr(dqlite_nodes, "Connection", lambda *a, **k: Connection(*a, **k, token=interrupts.new_token()))
 
     async def read(database: Database, writer: Connection) -> None:
@@ -238,7 +238,7 @@ def test_many_short_reads_do_not_count_as_one_slow_read(nodes: InProcess, log: L
 
 
 @pytest.mark.parametrize("writes", [False, True])
-def test_a_slow_statement_ends_only_when_its_leader_has_stepped_down(threaded: InProcess, writes: bool):
+def test_slow_statement_is_interrupted_only_after_its_leader_steps_down(threaded: InProcess, writes: bool):
     async def story() -> None:
         await threaded.grow(3, latency_ms=30)
         await threaded.wait_for_equal_logs()

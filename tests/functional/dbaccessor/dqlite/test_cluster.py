@@ -82,7 +82,7 @@ def test_killed_leader_loses_no_acknowledged_write(three: Processes):
     asyncio.run(play())
 
 
-def test_a_frozen_leader_makes_requests_end_at_their_deadline(three: Processes):
+def test_requests_to_a_frozen_leader_time_out(three: Processes):
     async def play() -> None:
         await three.grow()
         await three.wait_for_roles(3, 0)
@@ -131,7 +131,7 @@ def test_lost_quorum_raises_indefinite_for_requests_in_flight(nodes: InProcess):
 
 
 def test_libuv_has_a_pool_of_64_threads(three: Processes):
-    """libuv makes its pool at the first use."""
+    """libuv creates its pool on first use."""
 
     async def play() -> None:
         del three.ids[2]

@@ -1,4 +1,4 @@
-"""The answers of a real node, and the requests that the client refuses to send."""
+"""A real node's responses, and the requests that the client refuses to send."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_values_come_back_as_they_were_stored(nodes: InProcess):
     on_one_node(nodes, play)
 
 
-def test_an_answer_of_many_parts_is_one_result(nodes: InProcess):
+def test_multipart_response_is_one_result(nodes: InProcess):
     async def play(connection: Connection) -> None:
         numbers = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x+1 FROM c WHERE x<5000)"
         rows = await connection.query(f"{numbers} SELECT x, 'some text to fill a page' FROM c")
@@ -102,8 +102,8 @@ def test_dangerous_statement_is_refused_before_it_is_sent(nodes: InProcess):
 
 
 @pytest.mark.parametrize("patience", [0.0, 0.001, 0.01, 0.1])
-def test_node_survives_clients_that_disconnect_during_an_answer(nodes: InProcess, patience: float):
-    """Closing the socket there would leave a lock behind, and the stop of the node would abort this process."""
+def test_node_survives_clients_that_disconnect_during_a_response(nodes: InProcess, patience: float):
+    """Closing the socket mid-response would leak a lock, and stopping the node would then abort this process."""
 
     async def all_closed() -> bool:
         return not asyncio.get_running_loop()._selector.get_map().keys() - before

@@ -129,7 +129,7 @@ print(any(name.startswith("dbaccessor.unpatched") for name in sys.modules))
 
 
 def test_only_a_distributions_library_imports_its_guards():
-    """import-linter permits no other imports of that package than those which this program reaches."""
+    """import-linter allows only the imports of that package that this program reaches."""
     said = subprocess.run([sys.executable, "-c", CHOOSING], capture_output=True, text=True, check=True).stdout
 
     assert said.strip() == str(not native.load().pinned)

@@ -1,4 +1,4 @@
-"""A real node still answers with the stored bytes."""
+"""A real node still responds with the recorded bytes."""
 
 from __future__ import annotations
 

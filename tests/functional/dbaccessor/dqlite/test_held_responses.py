@@ -1,4 +1,4 @@
-"""The engine writes the responses to a confirmed read at once, but lets no response wait for its client."""
+"""The engine writes the responses to a confirmed read together, but never holds one back waiting for its client."""
 
 import asyncio
 import socket
@@ -57,7 +57,7 @@ def kinds(responses):
         ([QUERY, ENDLESS_QUERY], "RowsPart"),
     ],
 )
-def test_only_responses_that_belong_together_leave_together(stream, requests, first_write):
+def test_only_related_responses_are_sent_together(stream, requests, first_write):
     assert kinds(exchange(stream, b"".join(requests))) == first_write
 
 

@@ -1,4 +1,4 @@
-"""Without the kernel's AIO, each program that starts a member gives one line with the cause and the remedy."""
+"""Without kernel AIO, each program that starts a member prints one line with the cause and the remedy."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def address() -> str:
     return f"127.84.{os.getpid() % 250}.10"
 
 
-def test_connect_names_a_missing_aio(tmp_path: Path):
+def test_connect_reports_missing_aio(tmp_path: Path):
     line = only_error(["-c", CONNECT, str(tmp_path), address()])
 
     assert f"{NEED}io_setup is not available" in line
@@ -75,7 +75,7 @@ def test_service_names_the_cause_and_the_remedy(tmp_path: Path, program: str, er
     assert remedy in line
 
 
-def test_counters_show_that_aio_is_used_up(tmp_path: Path, monkeypatch):
+def test_counters_show_that_aio_is_exhausted(tmp_path: Path, monkeypatch):
     monkeypatch.setattr(kernel_aio, "_COUNTERS", tmp_path)
     (tmp_path / "aio-max-nr").write_text("65536\n")
     (tmp_path / "aio-nr").write_text("65535\n")

@@ -20,7 +20,7 @@ MIB = 1 << 20
 
 
 def dumped_bytes(link):
-    """Dump takes a snapshot of the database, as raft does. Return the size of the answer, without reading it."""
+    """Dump takes a snapshot of the database, as raft does. Return the size of the response, without reading it."""
     link.send(DUMP, "main")
     return 8 * int.from_bytes(link.stream.recv(4), "little")
 

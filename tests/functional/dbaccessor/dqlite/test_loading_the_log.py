@@ -1,4 +1,4 @@
-"""What one node of the engine makes of files that contradict each other, and of a start that fails."""
+"""How an engine node handles files that contradict each other, and a failed start."""
 
 import asyncio
 import contextlib
@@ -26,7 +26,7 @@ def wait(fact):
 
 
 class Follower:
-    """Node 0, whose log begins with an entry that makes node 1 the only voter. The test speaks for node 1."""
+    """Node 0, whose log begins with an entry that makes node 1 the only voter. The test plays node 1."""
 
     def __init__(self, nodes):
         self._nodes = nodes
@@ -36,7 +36,7 @@ class Follower:
         new_log.write(self.directory, nodes.ids[1], nodes.name(1))
 
     def append(self, term, *entry_terms):
-        """Run the node until it has stored entries of these terms behind entry 1."""
+        """Run the node until it has stored entries of these terms after entry 1."""
         entries = b"".join(struct.pack("<QB3xI", each, BARRIER, 8) for each in entry_terms)
         header = words(term, 1, 1, 0, len(entry_terms)) + entries + bytes(8)
         last = LastEntry(term=entry_terms[-1], index=1 + len(entry_terms))
@@ -111,7 +111,7 @@ def test_a_node_does_not_start_on_a_log_that_contradicts_its_snapshot(nodes):
         nodes.start(0)
 
 
-def test_a_start_that_fails_keeps_no_descriptor_and_not_its_address(nodes):
+def test_failed_start_releases_its_descriptors_and_address(nodes):
     follower = Follower(nodes)
     follower.append(2, 2, 2)
     stale = follower.segments()

@@ -1,4 +1,4 @@
-"""A member's memory depends on the size of its data, and not on how much was written."""
+"""A member's memory use depends on the size of its data, not on how much was written."""
 
 import asyncio
 import contextlib
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.long, library_version.patched]
 DATA_MIB = 150
 
 
-def test_rewriting_all_data_again_and_again_needs_no_more_memory_than_the_manual_advises(tmp_path):
+def test_repeatedly_rewriting_all_data_stays_within_the_documented_memory(tmp_path):
     with Served(tmp_path) as members, contextlib.ExitStack() as stack:
         stack.callback(dbaccessor.close_all)
         db = dbaccessor.connect(**members.outside, autocommit=True, wait_seconds=60)
@@ -43,7 +43,7 @@ async def rewrite(nodes, leader, *, mib, times):
 
 
 def resident_mib(pid):
-    """Return how much memory the process has now. Its peak begins anew."""
+    """Return the process's current resident memory, and reset its peak."""
     reset_peak(pid)
     return peak_mib(pid)
 

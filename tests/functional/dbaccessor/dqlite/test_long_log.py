@@ -1,4 +1,4 @@
-"""A write-ahead log that needs more than two parts of the wal-index: unpatched, libdqlite needs wal_guard for it."""
+"""Write-ahead logs that need more than two wal-index parts, for which an unpatched libdqlite needs wal_guard."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ async def fill(writer: Connection) -> None:
 
 
 async def lengthen(three: Processes, leader: int, writer: Connection, reader: Connection, limit: int) -> int:
-    """Write while somebody reads, until the log is longer than that. Return its length."""
+    """Write with a concurrent reader until the log exceeds the given length. Return its length."""
     await reader.execute("BEGIN")
     await reader.query("SELECT n FROM big WHERE id = 1")  # From here on no checkpoint is possible.
     length = 0
@@ -73,7 +73,7 @@ async def sum_and_count(connection: Connection) -> tuple[object, ...]:
 
 
 async def led_on(three: Processes, length: int) -> None:
-    """One long log: its leader answers who is new, who has long been idle, and who writes, and so does the next one."""
+    """With a long log, check that the leader serves new, idle and writing clients, and so does its successor."""
     leader = await three.wait_for_leader()
     async with await opened(three, leader) as writer, await opened(three, leader) as idle:
         await fill(writer)
@@ -121,7 +121,7 @@ def test_leader_survives_a_wal_longer_than_four_index_parts(three: Processes):
     asyncio.run(story())
 
 
-def test_transaction_of_80_mib_commits_beside_constant_readers(nodes: InProcess):
+def test_transaction_of_80_mib_commits_with_constant_readers(nodes: InProcess):
     """One transaction writes 80 MiB while new readers connect all the time."""
     answers = []
 

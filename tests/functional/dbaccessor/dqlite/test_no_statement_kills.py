@@ -72,7 +72,7 @@ HOSTILE = [
 ]
 
 
-def test_hostile_statements_end_no_node_and_no_leadership(three: Processes):
+def test_hostile_statements_cause_no_crash_or_failover(three: Processes):
     async def play() -> None:
         await three.grow()
         await three.wait_for_roles(3, 0)

@@ -1,4 +1,4 @@
-"""One real node: founding, starting, stopping, refusing, recovering."""
+"""One real node: bootstrapping, starting, stopping, refusing to start, and recovering."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.dqlite.raft import disk_log, new_log
 
 
-def test_the_library_is_new_enough_and_says_its_version():
+def test_library_is_new_enough_and_reports_its_version():
     library = native.load()
 
     assert library.version_info >= native.OLDEST
@@ -32,7 +32,7 @@ def test_the_library_is_new_enough_and_says_its_version():
     assert not library.has("dqlite_node_fly")
 
 
-def test_a_founded_cluster_has_one_voter_under_the_random_id(nodes: InProcess):
+def test_bootstrapped_cluster_has_one_voter_with_the_random_id(nodes: InProcess):
     nodes.found()
 
     async def poll() -> tuple[int, tuple[Member, ...]]:
@@ -51,7 +51,7 @@ def test_the_library_reads_a_new_log_as_one_entry_of_term_one(tmp_path: Path):
     assert disk_log.last_entry_on_disk(tmp_path) == disk_log.LastEntry(index=1, term=1)
 
 
-def test_empty_directory_founds_a_cluster_only_under_a_founding_id(nodes: InProcess):
+def test_empty_directory_bootstraps_a_cluster_only_with_a_bootstrap_id(nodes: InProcess):
     nodes.ids = {0: node.new_id(), 1: 1}
     nodes.start(0)
     nodes.start(1)
@@ -72,7 +72,7 @@ def test_empty_directory_founds_a_cluster_only_under_a_founding_id(nodes: InProc
     asyncio.run(poll())
 
 
-def test_the_founder_whose_directory_was_wiped_founds_no_second_cluster(nodes: InProcess):
+def test_wiped_bootstrap_node_does_not_create_a_second_cluster(nodes: InProcess):
     nodes.found()
     asyncio.run(nodes.wait_for_leader())
     nodes.stop(0)
@@ -267,7 +267,7 @@ def test_a_missing_library_is_an_error_that_names_the_version_needed():
 
 @pytest.mark.parametrize("how", ["LD_PRELOAD", "RTLD_GLOBAL"])
 @pytest.mark.parametrize("is_another", [True, False])
-def test_only_the_pinned_engine_starts_beside_another_global_sqlite(tmp_path, how, is_another):
+def test_only_the_pinned_engine_starts_with_another_global_sqlite(tmp_path, how, is_another):
     is_refused = is_another and not native.load().pinned
     ctypes.CDLL("libsqlite3.so.0")
     own = re.findall(r"/\S*libsqlite3\S*", Path("/proc/self/maps").read_text())[0]

@@ -1,4 +1,4 @@
-"""The log as it is read from a node's files, compared with the answers of libdqlite."""
+"""The log as read from a node's files, compared with what libdqlite reports."""
 
 from __future__ import annotations
 

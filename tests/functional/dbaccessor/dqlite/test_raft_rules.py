@@ -1,4 +1,7 @@
-"""One node of the engine, without a proxy, keeps raft's rules. The test plays the other member, message by message."""
+"""One node of the engine, without a proxy, follows raft's rules.
+
+The test plays the other member, message by message.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +67,7 @@ class Peer:
 
 @pytest.fixture
 def voter(nodes: InProcess) -> Iterator[Peer]:
-    """The other one of two voters. Node 0 has no leader, and has begun to ask for votes."""
+    """The second of two voters. Node 0 has no leader, and has started requesting votes."""
     asyncio.run(nodes.grow(2))
     nodes.stop(1)
     with contextlib.ExitStack() as opened:

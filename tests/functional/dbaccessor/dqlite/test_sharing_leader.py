@@ -190,7 +190,7 @@ def test_a_runaway_write_delays_no_earlier_one(leader):
     assert error_code(answer(runaway)) == errors.INTERRUPT and leader.content() == (1, [])
 
 
-def test_a_guest_that_is_put_back_does_not_begin_a_new_wait(leader):
+def test_requeued_write_does_not_restart_its_wait(leader):
     host = leader.connect()
     runaway = leader.connect()
 
@@ -322,8 +322,8 @@ def wait_for_trace(directory, text):
 
 
 @pytest.mark.parametrize("has_quorum", [True, False])
-def test_a_guest_gets_the_answer_of_raft(tmp_path, monkeypatch, has_quorum):
-    """Both followers are frozen during the commit. Either they come back after the host has left, or not at all."""
+def test_write_in_a_shared_commit_gets_the_outcome_from_raft(tmp_path, monkeypatch, has_quorum):
+    """Both followers are frozen during the commit. They either resume after the host has left, or never."""
     monkeypatch.setenv("LIBDQLITE_TRACE", "1")
     with Members(tmp_path, block=113) as members:
         members.form(network_latency_ms=100)

@@ -1,4 +1,4 @@
-"""A node loads every snapshot whose pages are sound, and no other."""
+"""A node loads a snapshot if and only if its pages are intact."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def ask(nodes: InProcess, database: str, sql: str) -> list[tuple[object, .
         return list((await connection.query(sql)).rows)
 
 
-def test_no_content_keeps_a_node_from_starting_or_joining(nodes: InProcess, tmp_path: Path):
+def test_node_starts_and_joins_whatever_the_database_contains(nodes: InProcess, tmp_path: Path):
     scripts = {name.replace(" ", "-"): script for name, script in awkward_content.SOUND.items()}
     seed(nodes, {name: awkward_content.write(tmp_path / name, script) for name, script in scripts.items()})
 
@@ -101,7 +101,7 @@ def test_checksum_of_a_snapshot_finds_a_changed_value(nodes: InProcess, tmp_path
 
 
 @pytest.mark.parametrize("sql", ["PRAGMA quick_check", "PRAGMA integrity_check", "SELECT * FROM pragma_quick_check"])
-def test_a_clients_own_check_tells_the_truth(nodes: InProcess, tmp_path: Path, sql: str):
+def test_clients_quick_check_reports_the_real_result(nodes: InProcess, tmp_path: Path, sql: str):
     seed(nodes, {"main": awkward_content.write(tmp_path / "main", awkward_content.SOUND["false check"])})
     nodes.start(0)
 

@@ -1,4 +1,4 @@
-"""A sole voter sends no entry that it could lose, because it leads again in the same term after a restart."""
+"""A sole voter sends no entry that it could lose, because it becomes leader again in the same term after a restart."""
 
 from __future__ import annotations
 

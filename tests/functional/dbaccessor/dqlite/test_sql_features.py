@@ -17,7 +17,7 @@ LONG_NAMES = [f"a_rather_long_name_number_{n}" for n in range(300)]
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    """A node in a process of its own, because a mistake here would abort the process."""
+    """A node in a separate process, because a mistake here would abort the process."""
     with contextlib.closing(Processes(tmp_path_factory.mktemp("node"), 1)) as cluster:
         asyncio.run(cluster.grow())
         yield cluster
@@ -130,7 +130,7 @@ def test_transaction_continues_after_an_error_and_a_savepoint_rollback(play):
     play(story)
 
 
-def test_a_statement_that_waits_behind_a_rollback_does_not_commit_by_itself(play):
+def test_statement_queued_after_a_rollback_does_not_autocommit(play):
     async def both(tx):
         statements = ("INSERT OR ROLLBACK INTO t (name) VALUES ('a')", "INSERT INTO t (name) VALUES ('b')")
         await asyncio.gather(*map(tx.execute, statements), return_exceptions=True)

@@ -1,4 +1,4 @@
-"""What a caller's large or slow statement does to a real node."""
+"""How a real node handles large or slow statements."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ MIB = 1 << 20
 
 @pytest.fixture
 def one(tmp_path: Path) -> Iterator[Processes]:
-    """A node in a process of its own, because the faults here abort the process."""
+    """A node in a separate process, because the bugs here abort the process."""
     with contextlib.closing(Processes(tmp_path, 1)) as cluster:
         asyncio.run(cluster.grow())
         yield cluster
@@ -154,7 +154,7 @@ def test_a_runaway_write_is_rolled_back_as_soon_as_it_is_too_large(limited: InPr
     play(limited, story)
 
 
-def test_an_open_connection_follows_a_limit_that_rises(limited: InProcess, monkeypatch: pytest.MonkeyPatch):
+def test_open_connection_picks_up_a_raised_limit(limited: InProcess, monkeypatch: pytest.MonkeyPatch):
     async def story(database: Database) -> None:
         monkeypatch.setattr(size_limits, "commit_bytes", 16 * MIB)
         native.load().guards.apply_limits()
@@ -288,7 +288,7 @@ def test_a_writer_that_is_being_interrupted_cannot_commit(nodes: InProcess, monk
 
 
 def test_node_without_sqlite_hooks_still_answers_reads(tmp_path: Path):
-    """As a leader of an earlier version does, during a refresh."""
+    """An older leader has no hooks, which happens during a refresh."""
 
     async def story(cluster: Processes) -> None:
         await cluster.grow()

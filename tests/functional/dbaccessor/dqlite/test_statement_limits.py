@@ -1,4 +1,4 @@
-"""The engine limits the memory, the stack and the threads of all clients, also of those that ask for no limit."""
+"""The engine limits the memory, stack and threads of all clients, even those that request no limit."""
 
 import contextlib
 import select
@@ -73,7 +73,7 @@ def test_a_statement_that_needs_too_much_memory_fails_and_rolls_its_transaction_
     assert link.query(f"SELECT count(*), length(randomblob({24 * MIB})) FROM t") == [(0, 24 * MIB)]
 
 
-def test_a_write_that_was_sent_behind_a_refused_statement_does_not_commit_by_itself(connect):
+def test_write_pipelined_after_a_refused_statement_does_not_autocommit(connect):
     link = connect()
     link.run("CREATE TABLE t (n); BEGIN")
     assert link.query(f"SELECT randomblob({40 * MIB})").code == NO_MEMORY
@@ -84,7 +84,7 @@ def test_a_write_that_was_sent_behind_a_refused_statement_does_not_commit_by_its
 
 
 @pytest.mark.long
-def test_an_ended_read_releases_the_log_although_its_client_reads_nothing(connect):
+def test_aborted_read_releases_the_log_even_if_its_client_reads_nothing(connect):
     guards = native.load().guards
     writer, reader = connect(), connect()
     writer.run("CREATE TABLE t AS SELECT 1 AS b")
@@ -113,7 +113,7 @@ def test_a_request_that_is_larger_than_the_limit_fails_and_keeps_the_connection(
     assert link.query("SELECT length(?)", bytes(20 * MIB)) == [(20 * MIB,)]
 
 
-def test_small_statements_go_on_and_large_ones_may_be_repeated_while_one_takes_all_memory(gate, connect):
+def test_small_statements_run_and_large_ones_can_retry_while_one_takes_all_memory(gate, connect):
     greedy, other = connect(), connect()
     greedy.start_query(f"SELECT instr(randomblob({30 * MIB}), nullif(gate(1), 1))")
     assert gate.arrivals.acquire(timeout=DEADLINE_SECONDS)

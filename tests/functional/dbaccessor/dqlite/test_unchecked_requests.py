@@ -1,4 +1,7 @@
-"""The engine survives the requests that our client never sends. Each of them ends or blocks an unpatched libdqlite."""
+"""The engine survives the requests that our client never sends.
+
+Each of them crashes or blocks an unpatched libdqlite.
+"""
 
 import asyncio
 import contextlib
@@ -24,7 +27,7 @@ LONG_TEXT = "printf('%.*c', 8000000, 'a')"
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
-    """One node for all tests. It stops in order only if no statement and no lock is left."""
+    """One node for all tests. It only stops cleanly if no statement or lock is left."""
     with contextlib.closing(Processes(tmp_path_factory.mktemp("node"), 1)) as cluster:
         asyncio.run(cluster.grow())
         yield cluster
@@ -33,7 +36,7 @@ def node(tmp_path_factory):
 
 @pytest.fixture
 def connect(node, request):
-    """Opens connections to a database of this test. Afterwards, that database must still take a write."""
+    """Opens connections to a database of this test. Afterwards, that database must still accept a write."""
     database = f"test-{abs(hash(request.node.name))}"
     with contextlib.ExitStack() as stack:
         yield lambda name=database: stack.enter_context(WireLink(node.ports[0], name))
@@ -55,11 +58,11 @@ def test_wide_rows_arrive_wherever_they_begin_in_a_page(connect):
             assert [row[1:] for row in link.query(sql)] == [(i,) * 200 for i in (1, 2, 3)]
 
 
-def test_a_result_ends_although_its_names_fill_a_page(connect):
+def test_result_completes_even_if_its_column_names_fill_a_page(connect):
     assert connect().query(f"{NUMBERS} SELECT i AS {'n' * 5000} FROM c LIMIT 2") == [(1,), (2,)]
 
 
-def test_each_long_result_begins_with_small_parts_and_goes_on_with_large_ones(connect):
+def test_long_result_begins_with_small_parts_and_continues_with_large_ones(connect):
     link = connect()
     for _ in range(2):
         link.start_query(f"{NUMBERS} SELECT i FROM c LIMIT 20000")
@@ -116,7 +119,7 @@ def test_a_failure_after_some_rows_has_only_its_code_and_message(connect):
     ],
     ids=["recursion", "instr", "replace", "trim", "unhex", "like"],
 )
-def test_an_endless_statement_ends_when_its_client_leaves(connect, sql):
+def test_endless_statement_is_interrupted_when_its_client_disconnects(connect, sql):
     with connect() as link:
         link.run("BEGIN IMMEDIATE")
         link.start_query(sql)
@@ -151,7 +154,7 @@ def test_a_statement_that_takes_long_to_compile_delays_no_other_client(connect):
 
 
 @pytest.mark.parametrize("name", ["", ":memory:", "main-wal", "main-journal", "file:x?mode=memory", "n" * 600])
-def test_a_name_with_another_meaning_opens_no_database(connect, name):
+def test_special_name_does_not_open_a_database(connect, name):
     assert connect(None).open(name).message == "invalid database name"
 
 

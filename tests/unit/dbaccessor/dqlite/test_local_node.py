@@ -1,4 +1,4 @@
-"""`LocalNode.probe`: the own node's leader and members, also while the node is being stopped."""
+"""`LocalNode.probe` returns the local node's leader and members, even while the node is stopping."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LEADER, MEMBERS = 0, 16
 
 
 class Faked(LocalNode):
-    """Asks a fake node in place of one on an abstract socket."""
+    """A `LocalNode` that talks to a fake node instead of an abstract socket."""
 
     def __init__(self, node: FakeNode) -> None:
         super().__init__(7)
@@ -72,7 +72,7 @@ def test_probes_reuse_one_connection():
 
 @pytest.mark.parametrize("second", [failure(1), leader(), SILENCE, END])
 def test_half_answered_probe_returns_none_and_reconnects(second: object, monkeypatch):
-    monkeypatch.setattr(local_node, "_ANSWER_SECONDS", 0.1)
+    monkeypatch.setattr(local_node, "_RESPONSE_SECONDS", 0.1)
 
     async def run() -> None:
         async with FakeNode() as node:

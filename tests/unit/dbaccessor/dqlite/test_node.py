@@ -86,7 +86,7 @@ def test_a_node_whose_term_cannot_be_read_is_destroyed(tmp_path: Path, monkeypat
 
 
 def test_a_node_is_made_without_auto_recovery(tmp_path: Path):
-    """With it the library drops a damaged part of the log by itself, and votes with what is left."""
+    """With auto-recovery, the library silently drops a damaged part of the log and votes with the rest."""
     ffi, told = cffi.FFI(), list[bool]()
     ffi.cdef("typedef struct dqlite_node dqlite_node;")
 

@@ -16,7 +16,7 @@ def limits(monkeypatch):
     return made
 
 
-def test_a_large_call_keeps_out_large_and_expanding_calls_but_no_small_one(limits):
+def test_large_call_blocks_large_and_expanding_calls_but_not_small_ones(limits):
     with limits.admit(LARGE_BYTES), limits.admit(LARGE_BYTES - 1):
         with pytest.raises(errors.Refused, match="try again"), limits.admit(LARGE_BYTES):
             pass

@@ -15,7 +15,7 @@ TOGETHER = f"BEGIN IMMEDIATE; {WRITE}"
 
 
 class OfEarlier:
-    """A node that binds parameters to the first statement of a request. `begun` is what it answers to BEGIN alone."""
+    """A node that binds parameters to a request's first statement. `begun` is its response to a separate BEGIN."""
 
     def __init__(self, begun: bytes | None = None, written: bytes | None = None) -> None:
         self.begun = begun or fake_node.result()
@@ -106,7 +106,7 @@ def test_batch_with_three_failures_is_indefinite_only_for_leadership_lost(code: 
     ids=["leadership lost", "not open", "nonsense", "a part", "end", "silence"],
 )
 @pytest.mark.parametrize("written", [BEGIN_FAILED, NOT_OPEN], ids=["begin failed", "not open"])
-def test_unwritten_batch_raises_not_ready_regardless_of_later_answers(written: bytes, asked_then: object):
+def test_unwritten_batch_raises_not_ready_regardless_of_later_responses(written: bytes, asked_then: object):
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.NotReady):
             await connection.group(WRITE, ASK, "[]", deadline_seconds=0.05)
@@ -139,7 +139,7 @@ def test_refused_batch_stays_refused_if_its_commit_fails(ended: object):
 @pytest.mark.parametrize(
     "asked_then", [failure(errors.LEADERSHIP_LOST), NOT_OPEN, END], ids=["leadership lost", "not open", "end"]
 )
-def test_written_batch_without_a_commit_answer_raises_indefinite(asked_then: object):
+def test_written_batch_without_a_commit_response_raises_indefinite(asked_then: object):
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.Indefinite):
             await connection.group(WRITE, ASK, "[]")
@@ -161,7 +161,7 @@ BROKEN = failure(787, "FOREIGN KEY constraint failed")
 
 
 def breaking_a_deferred_constraint(rolled_back: object) -> fake_node.Script:
-    """Return a script in which only COMMIT fails. `rolled_back` is the answer to ROLLBACK."""
+    """Return a script in which only COMMIT fails. `rolled_back` is the response to ROLLBACK."""
     return lambda asked: {
         TOGETHER: fake_node.result(0, 1),
         ASK: rows(7),

@@ -84,7 +84,7 @@ def test_damaged_rows_are_left_to_python_or_decoded_alike(in_python):
     assert 100 < decoded < 2000
 
 
-def test_the_engine_never_writes_behind_its_output():
+def test_engine_never_writes_past_its_output_buffer():
     convert = ctypes.PyDLL(library_file.path()).dbaccessor_convert_rows
     convert.argtypes = [ctypes.c_char_p, ctypes.c_size_t, ctypes.c_size_t, ctypes.c_char_p, ctypes.c_size_t]
     rows = random_rows(random.Random(3), 17)

@@ -1,4 +1,4 @@
-"""A connection may end at any byte of any response, and after any sequence of requests."""
+"""A connection may close at any byte of any response, and after any sequence of requests."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ QUESTIONS = {
 
 
 async def assert_over(connection: Connection, node: FakeNode) -> None:
-    """Check that the connection is closed for good, and that nothing more is sent on it."""
+    """Check that the connection is closed permanently, and that nothing more is sent on it."""
     assert not connection.usable
     asked = len(node.asked)
     for question in QUESTIONS.values():

@@ -1,4 +1,4 @@
-"""`Inbox` bounds the unread bytes of a connection, and notices its end before the next request is sent."""
+"""`Inbox` bounds the unread bytes of a connection, and detects that it has closed before the next request is sent."""
 
 from __future__ import annotations
 

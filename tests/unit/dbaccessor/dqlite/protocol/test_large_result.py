@@ -1,4 +1,4 @@
-"""A large result keeps its order, wherever its parts wait."""
+"""A large result keeps its order, whether its parts are in memory or on disk."""
 
 import errno
 import tempfile

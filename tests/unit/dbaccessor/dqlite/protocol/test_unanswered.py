@@ -133,7 +133,7 @@ def test_query_between_two_attempts_does_not_end_the_wait_for_the_lock():
 
 
 @pytest.mark.parametrize(("begin", "activity"), [(BEGIN, Activity.WRITING), (marked("BEGIN", 0), Activity.READING)])
-def test_transaction_lasts_from_the_answer_to_begin_until_the_answer_to_commit(begin: bytes, activity: Activity):
+def test_transaction_lasts_from_the_begin_response_until_the_commit_response(begin: bytes, activity: Activity):
     talk = Talk()
     talk.ask(begin)
     talk.clock.now += 1
@@ -148,7 +148,7 @@ def test_transaction_lasts_from_the_answer_to_begin_until_the_answer_to_commit(b
     assert talk.owed.activity is Activity.IDLE
 
 
-def test_transaction_goes_on_after_a_deferred_constraint_refuses_its_commit():
+def test_transaction_stays_open_after_a_deferred_constraint_fails_its_commit():
     talk = Talk()
     talk.ask(BEGIN)
     talk.answer(fake_node.result())

@@ -127,7 +127,7 @@ def answer(name: str, library: str = LIBRARIES[-1]) -> bytes:
 each_library = pytest.mark.parametrize("library", LIBRARIES)
 
 
-def test_golden_data_has_two_libraries_and_every_answer_is_checked():
+def test_golden_data_has_two_libraries_and_every_response_is_checked():
     assert LIBRARIES == ["1.18.0", "1.18.7"]
     for library in LIBRARIES:
         assert list(ANSWERS[library]) == STEPS
@@ -153,18 +153,18 @@ def test_requests_match_the_golden_bytes(name: str, request_: Request | bytes, l
 
 @each_library
 @pytest.mark.parametrize("name", SAID)
-def test_golden_answers_decode_to_the_expected_responses(name: str, library: str):
+def test_golden_responses_decode_as_expected(name: str, library: str):
     assert decode(answer(name, library)) == [SAID[name]]
 
 
 @pytest.mark.parametrize(("library", "name"), [(lib, name) for lib, said in SAID_ONE_WAY.items() for name in said])
-def test_version_specific_golden_answers_decode_as_expected(name: str, library: str):
+def test_version_specific_golden_responses_decode_as_expected(name: str, library: str):
     assert decode(answer(name, library)) == [SAID_ONE_WAY[library][name]]
 
 
 @each_library
 @pytest.mark.parametrize(("name", "reason"), NOT_UNDERSTOOD.items(), ids=NOT_UNDERSTOOD)
-def test_answers_to_unused_request_types_raise_protocol_error(name: str, reason: str, library: str):
+def test_responses_to_unused_request_types_raise_protocol_error(name: str, reason: str, library: str):
     with pytest.raises(ProtocolError, match=reason):
         decode(answer(name, library))
 
@@ -348,7 +348,7 @@ def test_unencodable_request_raises_protocol_error(request_: Request, reason: st
 
 
 def test_a_request_without_a_field_cannot_be_sent():
-    """No node would answer it."""
+    """A node would never respond to it."""
     with pytest.raises(IndexError):
         wire.encode(Request(RequestType.LEADER, ()))
 

@@ -142,7 +142,7 @@ _hostile = st.sampled_from(
 
 @examples
 @given(st.sampled_from(GOLDEN), st.data())
-def test_mutated_golden_answer_decodes_or_raises_protocol_error(golden: bytes, data: st.DataObject):
+def test_mutated_golden_response_decodes_or_raises_protocol_error(golden: bytes, data: st.DataObject):
     spoilt = bytearray(golden[:4096])
     for _ in range(data.draw(st.integers(1, 5))):
         at = data.draw(st.integers(0, len(spoilt)))

@@ -33,7 +33,7 @@ def test_log_begins_after_its_snapshot(tmp_path: Path):
     assert disk_log.read(tmp_path) == disk_log.Log(3, 8, 8)
 
 
-def test_a_batch_torn_by_a_kill_is_the_end_and_no_damage(tmp_path: Path):
+def test_batch_torn_by_a_kill_ends_the_log_and_is_not_damage(tmp_path: Path):
     opened(tmp_path, 1, 1, 1, tail=batch(2)[:20] + bytes(64))
 
     assert disk_log.read(tmp_path) == disk_log.Log(1, 2, 1)
@@ -66,7 +66,7 @@ def test_a_flipped_bit_anywhere_in_a_large_entry_is_damage(tmp_path: Path):
         flip(path, offset % path.stat().st_size)
 
 
-def test_bytes_far_behind_the_end_of_a_segment_are_damage(tmp_path: Path):
+def test_bytes_far_past_the_end_of_a_segment_are_damage(tmp_path: Path):
     path = closed(tmp_path, 1, 1)
     with path.open("ab") as file:
         file.write(bytes(3 << 20) + b"x\0" + bytes(2 << 20) + b"yz" + bytes(99))
@@ -108,7 +108,7 @@ def test_damaged_snapshot_meta_is_damage_despite_an_older_snapshot(tmp_path: Pat
     assert "snapshot-1-8-77.meta" in disk_log.read(tmp_path).damage
 
 
-def test_entries_behind_a_torn_open_segment_are_damage(tmp_path: Path):
+def test_entries_after_a_torn_open_segment_are_damage(tmp_path: Path):
     opened(tmp_path, 1, 1, tail=batch(1)[:-8] + bytes(8))
     opened(tmp_path, 2, 1)
 

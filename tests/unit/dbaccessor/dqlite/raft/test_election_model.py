@@ -1,4 +1,4 @@
-"""spin searches all orders of events for a term with two leaders, and for a change of members that loses an entry."""
+"""spin checks all event orders for a term with two leaders, and for a membership change that loses an entry."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from dbaccessor.dqlite.raft.disk_log import LastEntry
 
 
 def checksum(data: bytes) -> int:
-    """CRC-32 bit by bit, highest bit first, as the format's description has it; the product computes it otherwise."""
+    """Compute CRC-32 bit by bit, highest bit first, as the format specifies. The library code uses another method."""
     register = 0
     for byte in data:
         register ^= byte << 24
@@ -67,7 +67,7 @@ def test_entries_of_open_segments_follow_the_closed_ones(tmp_path: Path):
     assert last_index(tmp_path) == 40 + 3 + 1
 
 
-def test_a_log_that_begins_behind_a_received_snapshot_is_counted_from_it(tmp_path: Path):
+def test_log_that_begins_after_a_received_snapshot_is_counted_from_it(tmp_path: Path):
     for name in ("snapshot-1-42-7", "snapshot-1-42-7.meta"):
         (tmp_path / name).touch()
     (tmp_path / "open-1").write_bytes(FORMAT + batch(8, 8))

@@ -1,4 +1,4 @@
-"""dbaccessor.dqlite.raft.log_comparison: a returning node's log beside the leader's.
+"""Comparing a returning node's log with the leader's.
 
 A log is written here as words, one for each entry: its term, and a letter for its content.
 """
@@ -58,12 +58,12 @@ def contradiction(own: Path, leader: Path | None) -> str:
         "no entries",
     ],
 )
-def test_log_whose_committed_entries_the_leader_has_is_no_contradiction(tmp_path: Path, own, leader):
+def test_log_is_consistent_if_the_leader_has_its_committed_entries(tmp_path: Path, own, leader):
     assert contradiction(write(tmp_path / "own", **own), write(tmp_path / "leader", **leader)) is None
 
 
 @pytest.mark.parametrize("stale", ["2a 2b", "1a 1b 1x 1y"], ids=["ends before it", "contradicts it"])
-def test_segment_that_an_installed_snapshot_has_replaced_is_no_contradiction(tmp_path: Path, stale: str):
+def test_segment_replaced_by_an_installed_snapshot_is_not_a_contradiction(tmp_path: Path, stale: str):
     own = write(tmp_path / "own", stale)
     raft_logs.snapshot(own, 2, 4)
 

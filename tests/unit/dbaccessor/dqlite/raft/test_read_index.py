@@ -9,7 +9,7 @@ from dbaccessor.dqlite.raft.read_index import Indexes, ReadIndex
 
 
 @pytest.mark.parametrize(("commit", "needed"), [(9, 10), (10, 10), (11, 11)])
-def test_the_commit_index_is_needed_and_at_least_the_terms_first_entry(commit: int, needed: int):
+def test_read_index_is_the_commit_index_and_at_least_the_terms_first_entry(commit: int, needed: int):
     indexes = Indexes([None, commit].pop)
     indexes.record_sent(Message(APPEND_ENTRIES, (7, 10, 7, 9, 0), 0))
 

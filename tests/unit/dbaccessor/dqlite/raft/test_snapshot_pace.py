@@ -1,4 +1,4 @@
-"""When the next snapshot is due, and how much of the log stays."""
+"""When the next snapshot is due, and how much of the log is kept."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ MIB = 1 << 20
 
 
 def log(snapshot_index: int, state_mib: int, segments: int, entries: int = 8) -> Sizes:
-    """Segments of 8 MiB with so many entries each, from entry 1 on."""
+    """8 MiB segments with the given entry counts, starting at entry 1."""
     closed = tuple((n * entries + 1, (n + 1) * entries, 8 * MIB) for n in range(segments))
     return Sizes(snapshot_index, state_mib * MIB, closed)
 

@@ -1,4 +1,4 @@
-"""`next_change`: examples, and laws that hold for every small cluster."""
+"""`next_change`: examples, and invariants that hold for every small cluster."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def assigned(cluster, change):
 
 
 def steps(cluster):
-    """Yield each change with the cluster after it. Every member stores a change at once."""
+    """Yield each change with the cluster after it. Every member stores a change immediately."""
     leader = 0
     for _ in range(40):
         change = changes.next_change(cluster, leader)
@@ -106,7 +106,7 @@ def clusters(states, domains):
 
 @settings(max_examples=300)
 @given(clusters(["", "", "!", "-", "?"], ["", "a", "b", "c"]))
-def test_changes_keep_the_quorum_and_promote_only_sound_standbys(cluster):
+def test_changes_keep_the_quorum_and_promote_only_healthy_standbys(cluster):
     before = cluster
     for change, after in steps(cluster):
         voters = voters_of(after)
@@ -119,7 +119,7 @@ def test_changes_keep_the_quorum_and_promote_only_sound_standbys(cluster):
 
 @settings(max_examples=300)
 @given(clusters(["", "", "", "!"], ["a", "b", "c", "d"]))
-def test_voters_end_sound_and_spread_over_failure_domains(cluster):
+def test_voters_end_up_healthy_and_spread_over_failure_domains(cluster):
     voters, sound = voters_of(cluster), [s for s in cluster if s.health is Health.HEALTHY]
     if sum(voter.replicates for voter in voters) < quorum.quorum(len(voters)) or len(sound) < quorum.VOTERS:
         return

@@ -1,4 +1,4 @@
-"""`HealthWatch`: a member is sound only while it answers and stores the leader's entries."""
+"""`HealthWatch`: a member is only healthy while it responds and stores the leader's entries."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Follower:
         return standing
 
 
-def test_a_member_is_sound_only_after_it_has_acknowledged_the_end_of_the_log():
+def test_member_is_healthy_only_after_acknowledging_the_end_of_the_log():
     follower = Follower(Role.STANDBY)
     follower.stores = False
     assert follower.after(2).health is Health.UNSURE
@@ -52,7 +52,7 @@ def test_a_member_is_sound_only_after_it_has_acknowledged_the_end_of_the_log():
     assert follower.after(1).health is Health.HEALTHY
 
 
-def test_a_member_whose_log_lacks_the_present_configuration_is_not_sound():
+def test_member_whose_log_lacks_the_current_configuration_is_not_healthy():
     follower = Follower()
     follower.report = Report((follower.members[0], Member(2, "controller-1-2", Role.STANDBY)))
 
@@ -85,7 +85,7 @@ def test_a_silent_voter_is_left_behind_after_the_hold_time_and_until_it_answers(
     assert follower.watch.left_behind == set()
 
 
-def test_a_retiring_member_has_failed_at_once_but_still_replicates():
+def test_retiring_member_counts_as_failed_immediately_but_still_replicates():
     follower = Follower()
     follower.report = Report(follower.members, retiring=True)
 
@@ -125,7 +125,7 @@ def test_voter_that_is_receiving_a_large_entry_only_lags_once_the_entry_is_commi
     assert follower.after(11).health is Health.FAILED
 
 
-def test_response_for_index_0_does_not_take_back_an_acknowledgement():
+def test_response_for_index_0_does_not_revoke_an_acknowledgement():
     progress = Progress()
     progress.record_stored(2, 40)
 
@@ -173,7 +173,7 @@ def test_a_spare_gets_no_entries_and_does_not_lag():
     assert follower.after(20).health is Health.HEALTHY
 
 
-def test_member_is_sound_by_its_configuration_without_raft_progress():
+def test_health_is_based_on_the_configuration_without_raft_progress():
     follower = Follower(Role.STANDBY)
     follower.progress = None
 

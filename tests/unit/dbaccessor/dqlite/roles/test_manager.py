@@ -1,4 +1,4 @@
-"""`RoleManager` applies one change at a time, on fresh reports, and says what it waits for."""
+"""`RoleManager` applies one change at a time, based on fresh reports, and reports what it is waiting for."""
 
 from __future__ import annotations
 

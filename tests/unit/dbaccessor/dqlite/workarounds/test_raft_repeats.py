@@ -65,7 +65,7 @@ def send_at(*schedule, stored=0):
     return sent
 
 
-def test_the_connection_ends_if_the_entries_are_never_acknowledged():
+def test_connection_closes_if_the_entries_are_never_acknowledged():
     grown = raft_messages.append_entries(3, 40_000, 40_000, 8)
     schedule = [(0, LOG), (1, LOG), (2, raft_messages.heartbeat(3)), (PATIENCE, grown)]
     assert send_at(*schedule) == grown
@@ -74,12 +74,12 @@ def test_the_connection_ends_if_the_entries_are_never_acknowledged():
         send_at(*schedule, (PATIENCE + 1, grown[:1000]), (PATIENCE + 1, grown[1000:]))
 
 
-def test_the_last_copy_arrives_whole_before_the_connection_ends():
+def test_last_copy_arrives_whole_before_the_connection_closes():
     following = LOG + raft_messages.heartbeat(3)
     assert send_at((0, LOG), (1, LOG[:1000]), (PATIENCE + 1, LOG[1000:] + following)) == LOG[1000:]
 
 
-def test_duplicates_of_acknowledged_entries_do_not_end_the_connection():
+def test_duplicates_of_acknowledged_entries_do_not_close_the_connection():
     entries = raft_messages.append_entries(3, 80_000, after=11)
     schedule = [(at * PATIENCE, entries) for at in range(5)]
 
@@ -100,7 +100,7 @@ def test_a_follower_that_makes_progress_keeps_its_connection():
 @pytest.mark.parametrize(
     "other", [raft_messages.append_entries(4, 80_000), raft_messages.append_entries(3, 80_000, after=11)]
 )
-def test_other_entries_or_another_term_pass_at_once(other: bytes):
+def test_other_entries_or_another_term_pass_immediately(other: bytes):
     assert passed(raft_messages.opening(8) + LOG + other) == raft_messages.opening(8) + LOG + other
 
 

@@ -25,7 +25,7 @@ def test_a_gate_that_does_not_help_opens_until_the_log_has_grown_again(closed):
     assert closed.admit(6, 2 * CLOSING_FRAMES, [], 0) is Verdict.COMMIT
 
 
-def test_clients_wait_for_a_slow_reader_only_once_it_is_being_ended(closed):
+def test_clients_wait_for_a_slow_reader_only_once_it_is_being_aborted(closed):
     assert closed.admit(3, HUGE_FRAMES - 1, [0], 1) is Verdict.ENTER
     assert closed.admit(3, HUGE_FRAMES, [0], 1) is Verdict.COMMIT
 

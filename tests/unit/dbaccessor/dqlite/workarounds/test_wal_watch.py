@@ -1,4 +1,4 @@
-"""When a leader whose write-ahead log is long gives leadership away, and when it restarts its node."""
+"""When a leader whose write-ahead log is long hands over leadership, and when it restarts its node."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def watched(
     looks: int = 10,
     pause: float = 0.0,
 ) -> tuple[list[str], Any]:
-    """Return the actions of a watch that saw these lengths, and then one more frame at each look."""
+    """Return the actions of a watch that saw these lengths, and then one more frame at each poll."""
     done: list[str] = []
 
     async def transfer_leadership() -> str:
@@ -73,7 +73,7 @@ def test_a_long_wal_that_does_not_grow_causes_no_action():
     assert watched(*[HUGE_FRAMES] * 10)[0] == []
 
 
-def test_slow_reads_that_cannot_be_ended_cause_a_handover_once_the_wal_has_doubled(monkeypatch: pytest.MonkeyPatch):
+def test_slow_reads_that_cannot_be_aborted_cause_a_handover_once_the_wal_has_doubled(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(Told, "long_reads", lambda *_: [Read(token=1, polls=9, frames=HUGE_FRAMES)])
 
     assert watched(HUGE_FRAMES)[0] == ["reader"]
