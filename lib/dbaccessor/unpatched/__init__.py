@@ -1,5 +1,5 @@
-"""What only a distribution's libdqlite needs, because it lacks our patches. With the engine, none of this is imported.
+"""Workarounds for a distribution's libdqlite, which lacks our patches. None of this is imported with the engine.
 
-Most modules change raft's messages and SQLite's private memory from outside. Add no guard here: a fault gets a patch
-in engine/patches/. docs/reference/unpatched-libdqlite.md lists what such a library cannot do.
+Most modules here rewrite raft messages or modify SQLite's private memory. Do not add new guards: fix a bug with a patch
+in engine/patches/ instead. docs/reference/unpatched-libdqlite.md lists the limitations of such a library.
 """

@@ -1,10 +1,10 @@
 """Interrupts the statement of a client that has closed its connection to the node in this process.
 
-libdqlite notices a closed connection only between requests, so the query would keep a core and one of the node's
-threads until it ends. The node does not say which SQLite connection serves which client, so this module knows them by
-their tokens (`dbaccessor.dqlite.workarounds.interrupts`).
+libdqlite only notices a closed connection between requests, so the query would occupy a core and one of the node's
+threads until it finishes. The node does not expose which SQLite connection serves which client, so connections are
+identified by their tokens (`dbaccessor.dqlite.workarounds.interrupts`).
 
-An endless statement of a writer would block all writers, or fill the memory. But libdqlite runs a checkpoint on this
+A writer's runaway statement would block all other writers or exhaust memory. But libdqlite runs a checkpoint on this
 connection after its COMMIT, and aborts the process if the checkpoint is interrupted. So `sqlite_hooks` first forbids
 the connection to commit, and then interrupts only an open transaction.
 
@@ -20,9 +20,9 @@ import threading
 from collections.abc import Callable
 from typing import Final
 
-# The node ends most closed connections at once. Leave a writer alone for this many repeats, so that these need no help.
+# The node closes most abandoned connections immediately, so a writer is not interrupted for this many attempts.
 WRITER_GRACE_REPEATS: Final = 3
-# SQLite forgets an interrupt if the query has not begun yet. So repeat it, for up to five minutes.
+# SQLite ignores an interrupt if the query has not started yet, so it is repeated for up to five minutes.
 _REPEAT_SECONDS: Final = 0.1
 _REPEATS: Final = 3000
 
@@ -43,9 +43,9 @@ def remove(token: int) -> None:
 
 
 def interrupt(token: int, loop: asyncio.AbstractEventLoop, repeats: int = _REPEATS) -> None:
-    """Interrupt the connection again and again, until the node has closed it. Returns at once.
+    """Interrupt the connection repeatedly until the node has closed it. Does not block.
 
-    Do nothing if no connection in this process has this token.
+    Does nothing if no connection in this process has this token.
     """
     if token not in _open or not repeats:
         return

@@ -1,9 +1,9 @@
-"""Reads from another thread whether a SQLite connection is in autocommit mode, while a statement runs on it.
+"""Reads a SQLite connection's autocommit flag from another thread, while a statement is running on it.
 
-In SQLite 3.53, `sqlite3_get_autocommit` waits for the connection's mutex, which an endless statement never releases.
-The pinned SQLite, which a wheel has, offers a function that does not wait. In any other SQLite, we find the flag in the
-connection's private struct, as the only byte that follows BEGIN, COMMIT and ROLLBACK on a scratch connection. We only
-read that byte.
+In SQLite 3.53, `sqlite3_get_autocommit` waits for the connection's mutex, which a runaway statement never releases. The
+pinned SQLite, which wheels include, provides a non-blocking alternative. For any other SQLite, the flag is located in
+the connection's private struct: it is the only byte that tracks BEGIN, COMMIT and ROLLBACK on a scratch connection.
+That byte is never written.
 
 Versions: every libdqlite except the engine
 Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
@@ -26,7 +26,7 @@ _PROBES: Final = ((b"BEGIN", 0), (b"CREATE TABLE t (x)", 0), (b"COMMIT", 1), (b"
 
 
 def find_reader(library: ctypes.PyDLL) -> Callable[[int], int] | None:
-    """Return a function that takes a connection's address and returns its flag, or None if there is no way."""
+    """Return a function that reads the flag from a connection's address, or None if the flag cannot be located."""
     if hasattr(library, "dbaccessor_peek_autocommit"):
         return ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.c_void_p)(("dbaccessor_peek_autocommit", library))
     offsets = _probe_offsets(library)

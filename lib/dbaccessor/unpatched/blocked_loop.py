@@ -1,11 +1,11 @@
-"""Frees a node whose loop waits for a slow statement, by interrupting the statements that run on it.
+"""Unblocks a node whose event loop is waiting for a slow statement, by interrupting the running statements.
 
-When a leader steps down, libdqlite wants to abort each running statement. For that it waits, on the thread of its loop,
-for a mutex that the statement holds until its end. Meanwhile the node neither votes nor stores entries. If the cluster
-needs this node for its quorum, nothing is committed until the statement's client gives up.
+When a leader steps down, libdqlite aborts each running statement. To do so, its loop thread waits for a mutex that the
+statement holds until it finishes. Meanwhile the node neither votes nor stores entries. If the cluster needs this node
+for a quorum, nothing is committed until the statement's client times out.
 
-A blocked loop uses no CPU time at all, even if it is asked something. That tells it from a loop that is busy, for
-example with a snapshot. The watch counts its own polls, not seconds, so a pause of the process interrupts nothing.
+A blocked loop uses no CPU time at all, even when it is sent a request. This distinguishes it from a loop that is busy,
+for example with a snapshot. The watcher counts polls instead of seconds, so pausing the process interrupts nothing.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/dqlite/test_client_connections.py
@@ -32,12 +32,12 @@ _POLLS: Final = 3
 
 
 class BlockedLoopWatch:
-    """`ask_node` sends the node any question, and returns soon, also without an answer."""
+    """Detects a blocked loop. `ask_node` must send the node any request and return promptly, even with no response."""
 
     def __init__(self, ask_node: Callable[[], Awaitable[object]]) -> None:
         self._ask_node = ask_node
-        # For how many polls a loop has stood still, by its CPU clock and that clock's reading.
-        self._still: dict[tuple[int, int], int] = {}
+        # The number of polls for which each loop has been stalled, keyed by its CPU clock and that clock's reading.
+        self._stalled_polls: dict[tuple[int, int], int] = {}
 
     async def run(self) -> None:
         while True:
@@ -45,15 +45,15 @@ class BlockedLoopWatch:
             await self.poll()
 
     async def poll(self) -> None:
-        before = self._still
-        self._still = {}
+        before = self._stalled_polls
+        self._stalled_polls = {}
         for clock, tokens in CONNECTIONS.running().items():
             with contextlib.suppress(OSError):  # The node has just stopped.
                 reading = clock, time.clock_gettime_ns(clock)
-                self._still[reading] = before.get(reading, -1) + 1
-                if self._still[reading] == _POLLS:
+                self._stalled_polls[reading] = before.get(reading, -1) + 1
+                if self._stalled_polls[reading] == _POLLS:
                     _interrupt(tokens)
-        if any(self._still.values()):
+        if any(self._stalled_polls.values()):
             await self._ask_node()
 
 

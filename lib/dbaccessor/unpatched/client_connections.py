@@ -1,11 +1,11 @@
-"""The SQLite connections of a node's clients, which the member inspects and ends from its own thread.
+"""Tracks the SQLite connections of a node's clients, so that the member's thread can inspect and abort their reads.
 
-libdqlite says neither which client runs a statement nor which one keeps a checkpoint away. `sqlite_hooks` therefore
-adds each connection that has a token (`workarounds.interrupts`). SQLite holds a connection's mutex while a
-statement runs, so this module only ever tries that mutex.
+libdqlite does not report which client is running a statement or blocking a checkpoint. `sqlite_hooks` therefore
+registers each connection that has a token (`workarounds.interrupts`). SQLite holds a connection's mutex while a
+statement runs, so this module never blocks on that mutex.
 
-To tell one long read from many short ones, `long_reads` intercepts the connection's next read lock. A connection
-that still reads, and has taken no new lock, is in the same read. This costs nothing while the log is short.
+To distinguish one long read from many short ones, `long_reads` intercepts the connection's next read lock. A connection
+that is still reading and has not taken a new lock is in the same read. This costs nothing while the log is short.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/dqlite/test_client_connections.py
@@ -75,21 +75,22 @@ class ClientConnections:
     """
 
     def __init__(self) -> None:
-        # How many connections the nodes have opened, and the CPU clock of the loop that has opened the last one.
+        # The number of connections that the nodes have opened, and the CPU clock of the loop that opened the latest
+        # one.
         self.openings = 0
         self.loop_clock: int | None = None
         self._loop_clocks: dict[int, int] = {}  # By the address of the node's VFS.
         self._open: dict[int, _Connection] = {}
         self._admissions = reader_gate.Admissions(self._reading_clients)
         self._ended_files: set[int] = set()
-        # Our copies of the tables of file methods by the original's address, and the reverse.
+        # Our copies of the file method tables, keyed by the original's address, and the reverse mapping.
         self._copies: dict[int, _Methods] = {}
         self._originals: dict[int, int] = {}
         # Keeps SQLite from freeing a connection while the member's thread uses it.
         self._lock = threading.Lock()
 
     def load(self, library: ctypes.PyDLL, declare: Callable[..., Any]) -> None:
-        """Look SQLite's functions up. Only `exec` releases the GIL, because it may wait for a checkpoint."""
+        """Look up SQLite's functions. Only `exec` releases the GIL, because it may wait for a checkpoint."""
         self._exec = CFUNCTYPE(c_int, c_void_p, c_char_p, c_void_p, c_void_p, c_void_p)(("sqlite3_exec", library))
         self._file_control = declare("file_control", c_int, c_char_p, c_int, c_void_p)
         self._file_name = declare("db_filename", c_char_p, c_char_p)
@@ -110,7 +111,10 @@ class ClientConnections:
         self._loop_clocks[self._pointer(db, _FCNTL_VFS_POINTER)] = self.loop_clock
 
     def add(self, db: int, token: int, *, writes: bool) -> None:
-        """Take a client's connection, and limit its values. The node's own connections must read any stored value."""
+        """Register a client connection, and limit the length of its values.
+
+        The node's own connections are not limited, because they must be able to read any stored value.
+        """
         limit_bytes = size_limits.for_value(self._database_bytes(db))
         self._limit(db, _LIMIT_LENGTH, limit_bytes)
         if mutex := self._mutex_of(db):
@@ -141,29 +145,29 @@ class ClientConnections:
         return db in self._open and self._open[db].file in self._ended_files
 
     def raise_limits(self) -> None:
-        """Let open connections follow a limit that has risen, so that they can read what newer connections store."""
+        """Apply an increased limit to open connections, so that they can read what newer connections store."""
         limit_bytes = size_limits.for_value(0)
         with self._lock:
             for connection in self._open.values():
                 if connection.limit_bytes < limit_bytes:
-                    with self._holding(connection) as is_held:
+                    with self._try_lock(connection) as is_held:
                         if is_held:
                             self._limit(connection.db, _LIMIT_LENGTH, limit_bytes)
                             connection.limit_bytes = limit_bytes
 
     def running(self) -> dict[int, list[int]]:
-        """Return the tokens of the connections that run a statement now, by the CPU clock of their node's loop."""
-        found: dict[int, list[int]] = {}
+        """Return the tokens of the connections that are running a statement, keyed by their node loop's CPU clock."""
+        tokens_by_clock: dict[int, list[int]] = {}
         with self._lock:
             for connection in self._open.values():
-                with self._holding(connection) as is_held:
+                with self._try_lock(connection) as is_held:
                     if not is_held:
-                        found.setdefault(connection.loop_clock, []).append(connection.token)
-        return found
+                        tokens_by_clock.setdefault(connection.loop_clock, []).append(connection.token)
+        return tokens_by_clock
 
     def long_reads(self, min_frames: int) -> list[Read]:
-        """Return the reads that have lasted since the previous call, on the databases with so long a log."""
-        found = []
+        """Return the reads still running since the previous call, on databases whose log has at least `min_frames`."""
+        reads = []
         with self._lock:
             for connection in self._open.values():
                 frames = 0 if connection.writes else _file_bytes(connection.log) // _FRAME_BYTES
@@ -171,19 +175,22 @@ class ClientConnections:
                     connection.polls = 0
                 elif self._is_intercepted(connection):
                     connection.polls += 1
-                    found.append(Read(connection.token, connection.polls, frames))
+                    reads.append(Read(connection.token, connection.polls, frames))
                 else:
                     connection.polls = 0
                     self._intercept(connection)
-        return found
+        return reads
 
     def end_read(self, token: int) -> None:
-        """End a read of `long_reads`, unless it is over. Each later read on its connection gets READER_ENDED."""
+        """Abort a read that `long_reads` returned, unless it has finished.
+
+        Later reads on its connection fail with READER_ENDED.
+        """
         with self._lock:
             for connection in self._open.values():
                 if connection.token == token and self._is_reading(connection) and self._is_intercepted(connection):
                     self._ended_files.add(connection.file)
-                    with self._holding(connection) as is_held:
+                    with self._try_lock(connection) as is_held:
                         if not self._is_intercepted(connection):  # A new read has begun since the check above.
                             self._ended_files.discard(connection.file)
                         elif is_held and not self._has_unfinished_statement(connection.db):
@@ -192,7 +199,7 @@ class ClientConnections:
                             self._interrupt(connection.db)
 
     @contextlib.contextmanager
-    def _holding(self, connection: _Connection) -> Iterator[bool]:
+    def _try_lock(self, connection: _Connection) -> Iterator[bool]:
         """Hold the connection's mutex if it is free, and yield whether it was."""
         is_held = not self._try_mutex(connection.mutex)
         try:
@@ -202,7 +209,7 @@ class ClientConnections:
                 self._leave_mutex(connection.mutex)
 
     def _is_reading(self, connection: _Connection) -> bool:
-        with self._holding(connection) as is_held:
+        with self._try_lock(connection) as is_held:
             return not is_held or self._transaction_state(connection.db, b"main") > 0
 
     def _has_unfinished_statement(self, db: int) -> bool:
@@ -229,21 +236,21 @@ class ClientConnections:
         # libdqlite tries the checkpoint lock before each statement, and aborts the process if that fails unexpectedly.
         if offset >= _FIRST_READ_LOCK and flags == _TAKE_SHARED:
             if file in self._ended_files:
-                return errors.READER_ENDED  # Otherwise a transaction that was rolled back would go on with newer data.
+                return errors.READER_ENDED  # Otherwise a rolled-back transaction would continue with newer data.
             methods = _methods_of(file)
             c_void_p.from_address(file).value = self._originals.get(methods, methods)
         return int(self._original_lock(file, offset, count, flags))
 
     def _database_bytes(self, db: int) -> int:
-        """Return the size with the write-ahead log's new pages, or the largest possible size if SQLite fails."""
+        """Return the database size including new pages in the log, or the maximum size if SQLite fails."""
         size_bytes = size_limits.MAX_DATABASE_BYTES
 
-        def take(_context: int, _count: int, values: Any, _names: int) -> int:
+        def on_row(_context: int, _count: int, values: Any, _names: int) -> int:
             nonlocal size_bytes
             size_bytes = int(values[0]) * size_limits.PAGE_BYTES
             return 0
 
-        self._exec(db, b"PRAGMA page_count", _ON_ROW(take), None, None)
+        self._exec(db, b"PRAGMA page_count", _ON_ROW(on_row), None, None)
         return size_bytes
 
     def _pointer(self, db: int, operation: int) -> int:

@@ -1,4 +1,4 @@
-"""Knows which SQLite connection serves which client, so that a statement can be interrupted when its client is gone.
+"""Maps SQLite connections to clients, so that a statement can be interrupted when its client disconnects.
 
 A client passes its random token to an SQL function (`dbaccessor.dqlite.workarounds.interrupts`), and `sqlite_hooks`
 hands it to this module. All methods run on the node's threads.
@@ -23,9 +23,9 @@ _TRACE_CLOSE: Final = 8
 
 
 class ClientTokens:
-    """The tokens of the open connections. A connection is known by its address `db`.
+    """The tokens of the open connections. A connection is identified by its address, `db`.
 
-    `abandoned` has the connections that must not commit any more, because they are being interrupted.
+    `abandoned` holds the connections that are being interrupted and must no longer commit.
     """
 
     def __init__(self, sqlite: SqliteApi) -> None:

@@ -4,11 +4,12 @@ docs/contribute/read-proofs.md has the proof that local reads build on two bound
 before the node does, so the bounds also hold with these values:
 
 - *needed* uses the highest acknowledged index in place of the commit index.
-- *applied* is the last commit index that the node has sent. It is *needed* if a majority of the voters, without the
-  leader, has acknowledged exactly this index, and the node has taken these messages from its sockets.
+- *applied* is the last commit index that the node has sent. It equals *needed* if a majority of the voters, not
+  counting the leader, has acknowledged exactly this index, and the node has read those messages from its sockets.
 
-One acknowledgement of two is not enough, because the proxy cannot see whether the leader has stored the entry. While
-one of three voters is down, reads therefore go to the leader after each write, until the next heartbeat.
+An acknowledgement from one of two followers is not enough, because the proxy cannot see whether the leader has stored
+the entry. While one of three voters is down, reads therefore go to the leader after each write, until the next
+heartbeat.
 
 With an untested version, only a commit index that the node has sent counts as *applied*. The proof then needs raft's
 rules, and not the order of the node's callbacks. No I/O.
@@ -28,7 +29,7 @@ from dbaccessor.dqlite.raft.read_index import AppendEntries, Indexes, ReadIndex
 
 
 class _Acknowledgement(NamedTuple):
-    """A follower's highest acknowledged index. `counts` returns whether the node has read it, and it is a proof."""
+    """A follower's highest acknowledged index. `counts` returns whether it is valid and the node has read it."""
 
     last_index: int
     counts: Callable[[], bool]
@@ -37,15 +38,15 @@ class _Acknowledgement(NamedTuple):
 class CommitBounds(Indexes):
     """The `Indexes` of a node that does not report its commit index.
 
-    `is_changing` returns whether the node changes the members. `is_proven` says that our tests have passed on its
-    library.
+    `is_changing` returns whether a membership change is in progress. `is_proven` is true if our tests have passed on
+    the node's library.
     """
 
     def __init__(self, is_changing: Callable[[], bool], *, is_proven: bool) -> None:
         super().__init__()
         self._is_changing = is_changing
         # Another version might read an acknowledgement, and serve a query before it applies the entry.
-        self._names_followers = is_proven
+        self._reports_followers = is_proven
         self._needed = 0
         self._commit = 0
         self._acknowledged: dict[int, _Acknowledgement] = {}  # By the follower's Dqlite id.
@@ -72,7 +73,7 @@ class CommitBounds(Indexes):
         if last_index <= self._sent:
             self._acknowledged[sender] = _Acknowledgement(last_index, counts=is_taken)
         else:
-            # An index beyond what was sent names a leftover of another leader, and proves nothing.
+            # An index beyond what was sent refers to an entry left by another leader, and proves nothing.
             self._acknowledged[sender] = _Acknowledgement(last_index, counts=lambda: False)
         self._needed = max(self._needed, last_index)
 
@@ -86,12 +87,13 @@ class CommitBounds(Indexes):
         )
 
     def _followers_with_needed(self) -> tuple[int, ...]:
-        if not self._names_followers or self._commit >= self._needed:
+        if not self._reports_followers or self._commit >= self._needed:
             return ()
         followers = tuple(
             follower
             for follower, acknowledgement in self._acknowledged.items()
             if acknowledgement.last_index == self._needed and acknowledgement.counts()
         )
-        # During a change, the node may have counted these messages by members that the proxy has not seen yet.
+        # During a change, the node may have counted these messages against a membership that the proxy has not seen
+        # yet.
         return () if self._is_changing() else followers

@@ -1,4 +1,4 @@
-"""The `NodeGuards` of a distribution's libdqlite, put together from the other modules here."""
+"""Implements `NodeGuards` for a distribution's libdqlite, using the other modules in this package."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from dbaccessor.unpatched.wal_length import WalIndexes
 
 
 class UnpatchedGuards:
-    """`ffi` and `c` are cffi's objects for the library at `path`. `NodeGuards` describes the methods.
+    """The `NodeGuards` of an unpatched library. `ffi` and `c` are the cffi objects for the library at `path`.
 
-    Make only one in a process. Raises LibraryTooOld if the hooks cannot reach the library's SQLite.
+    Create only one per process. Raises LibraryTooOld if the hooks cannot reach the library's SQLite.
     """
 
     def __init__(self, path: str, ffi: Any, c: Any) -> None:

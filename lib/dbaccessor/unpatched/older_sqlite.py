@@ -1,4 +1,4 @@
-"""Keeps a fallback to the machine's libdqlite from putting an older SQLite under existing data."""
+"""Prevents a fallback to the system's libdqlite from opening existing data with an older SQLite."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dbaccessor.dqlite import native
 
 
 def refuse(state_dir: Path, version_file: Path) -> None:
-    """Raise LibraryTooOld if the loaded SQLite is older than the one that `version_file` names."""
+    """Raise LibraryTooOld if the loaded SQLite is older than the one that `version_file` records."""
     try:
         recorded = int(version_file.read_bytes())
     except (FileNotFoundError, NotADirectoryError, ValueError):

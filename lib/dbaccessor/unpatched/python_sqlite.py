@@ -1,4 +1,4 @@
-"""A connection to the replica through Python's sqlite3. A distribution's libdqlite usually has that same SQLite."""
+"""Connects to the replica through Python's sqlite3, which usually shares its SQLite with the system's libdqlite."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ class PythonSqlite(sqlite3.Connection):
     def __init__(self, uri: str, busy_seconds: float, guard: Guard) -> None:
         self._callbacks = _Callbacks(guard)
         super().__init__(uri, timeout=busy_seconds, uri=True, check_same_thread=False, isolation_level=None)
-        # It refers to this connection, which must close as soon as it is dropped. So it ends with its query.
+        # The cursor references this connection, which must close as soon as it is dropped, so it is only kept during a
+        # query.
         self._cursor: sqlite3.Cursor | None = None
         self.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
         self.set_progress_handler(self._callbacks.progress_handler, PROGRESS_STEPS)
@@ -45,7 +46,7 @@ class PythonSqlite(sqlite3.Connection):
         return self.fetch(), tuple([column[0] for column in cursor.description or ()])
 
     def declared_types(self) -> None:
-        """sqlite3 does not report them."""
+        """Return None, because sqlite3 does not report declared types."""
 
     def fetch(self) -> Part:
         part = self._callbacks.around(self._read, self._cursor)
@@ -80,7 +81,7 @@ class PythonSqlite(sqlite3.Connection):
 
 
 class _Adapted:
-    """A value that has passed the program's adapters already. sqlite3 binds it as it is."""
+    """Wraps a value that the program's adapters have already processed, so that sqlite3 binds it unchanged."""
 
     def __init__(self, value: Value) -> None:
         self.__conform__ = {sqlite3.PrepareProtocol: value}.get
@@ -95,33 +96,34 @@ def _hide_from_adapters(values: tuple[Value, ...]) -> tuple[Any, ...]:
 class _Callbacks:
     """The functions that SQLite calls during a query.
 
-    They do not refer to their connection. They are generators, because sqlite3 discards the exception of a callback,
-    even a KeyboardInterrupt. A signal handler can raise before the first line of a function, but a generator resumes
-    inside its `try`. An ended generator raises StopIteration, which ends the query.
+    They hold no reference to their connection. They are generators, because sqlite3 discards any exception from a
+    callback, even KeyboardInterrupt. A signal handler can raise before the first line of a function, but a generator
+    resumes inside its `try`. An exhausted generator raises StopIteration, which aborts the query.
     """
 
     def __init__(self, guard: Guard) -> None:
         self._guard = guard
         self._cause: BaseException | None = None
-        judge = self._judge()
-        next(judge, None)
+        ranker = self._rank_arguments()
+        next(ranker, None)
         # Unlike `send`, `min` takes several arguments, and no Python code runs between it and the generator. It returns
-        # SQLITE_OK unless another argument gets a lower rank. sqlite3 takes any result that is no number for a denial.
-        self.authorizer: Callable[..., int] = functools.partial(min, sqlite3.SQLITE_OK, key=judge.send)
-        watch = self._watch()
-        next(watch, None)
-        self.progress_handler = watch.__next__
+        # SQLITE_OK unless another argument gets a lower rank. sqlite3 treats any non-numeric result as a denial.
+        self.authorizer: Callable[..., int] = functools.partial(min, sqlite3.SQLITE_OK, key=ranker.send)
+        watcher = self._watch_progress()
+        next(watcher, None)
+        self.progress_handler = watcher.__next__
         self._raise_cause()
 
     def around(self, method: Callable[..., _T], *arguments: object) -> _T:
-        """Call into sqlite3. If a callback has ended the query, raise its exception."""
+        """Call into sqlite3. If a callback aborted the query, raise its exception."""
         try:
             result = method(*arguments)
         except sqlite3.Error as error:
             interruptions.pass_on(error)
             self._raise_cause()
             if str(error).startswith("user-defined"):
-                # sqlite3 has discarded the exception. The query must at least end, and not go on to the leader.
+                # sqlite3 has discarded the exception. The query must at least fail, instead of being retried on the
+                # leader.
                 raise errors.Refused(f"{error}, or a signal handler interrupted it", code=errors.ERROR) from error
             raise
         self._raise_cause()
@@ -143,8 +145,8 @@ class _Callbacks:
             self._cause = None
             raise cause from None
 
-    def _judge(self) -> Generator[int, Any]:
-        """Take SQLITE_OK and the five arguments of the authorizer, one by one, and yield a rank for each."""
+    def _rank_arguments(self) -> Generator[int, Any]:
+        """Receive SQLITE_OK and the authorizer's five arguments one at a time, and yield a rank for each."""
         rank_of_last = 0
         try:
             while True:
@@ -152,16 +154,16 @@ class _Callbacks:
                 action = yield 0
                 first = yield 0
                 second = yield 0
-                yield 0  # Takes the database's name.
-                yield 0  # Takes the name of the view, or None.
+                yield 0  # Receives the database name.
+                yield 0  # Receives the view name, or None.
                 rank_of_last = 0 if self._guard.authorize(action, first, second) else -1
         except GeneratorExit:
             return
         except BaseException as error:  # noqa: BLE001
             self._cause = error
 
-    def _watch(self) -> Generator[bool]:
-        """Yield whether to end the query."""
+    def _watch_progress(self) -> Generator[bool]:
+        """Yield whether to abort the query."""
         try:
             while True:
                 yield self._cause is not None

@@ -1,8 +1,8 @@
-"""Answers libdqlite's own `PRAGMA quick_check` of a loaded snapshot with `snapshot_check`. `wal_guard` calls this.
+"""Replaces libdqlite's `PRAGMA quick_check` of a loaded snapshot with `snapshot_check`. Called by `wal_guard`.
 
-SQLite offers each pragma to the file's xFileControl first, so we can answer this one. A client's own quick_check must
-reach SQLite. The wal-index tells the two apart: loading a snapshot fills it with zeros, and the next read rebuilds it.
-A client's connection has read the schema while it opened.
+SQLite offers each pragma to the file's xFileControl first, so this one can be intercepted. A client's own quick_check
+must reach SQLite. The wal-index tells the two apart: loading a snapshot fills it with zeros, and the next read rebuilds
+it. A client's connection has read the schema while it opened.
 
 Versions: from 1.18.4 on. 1.18.1 checks no pages
 Test: tests/functional/dbaccessor/dqlite/test_snapshot_check.py
@@ -23,7 +23,7 @@ _INDEX_HEADER_BYTES: Final = 96
 
 
 class QuickCheck:
-    """Uses the SQLite of the libdqlite at `path`."""
+    """Intercepts the pragma in the SQLite of the libdqlite at `path`."""
 
     def __init__(self, path: str) -> None:
         self._check = snapshot_check.Check(path)
@@ -35,16 +35,19 @@ class QuickCheck:
         self._newest[threading.get_ident()] = file, db, vfs
 
     def answer(self, file: int, pragma: int, wal_index: Callable[[], int]) -> int | None:
-        """Check the pages if `pragma`, the argument of SQLITE_FCNTL_PRAGMA, is libdqlite's. Return any error's code."""
-        words = ctypes.cast(pragma, POINTER(c_char_p))
-        newest, db, vfs = self._newest.get(threading.get_ident(), (0, 0, b""))
-        if (words[1], words[2], file) != (b"quick_check", None, newest):
+        """Check the pages if libdqlite issued `pragma`, the SQLITE_FCNTL_PRAGMA argument.
+
+        Return an error code or None.
+        """
+        arguments = ctypes.cast(pragma, POINTER(c_char_p))
+        newest_file, db, vfs = self._newest.get(threading.get_ident(), (0, 0, b""))
+        if (arguments[1], arguments[2], file) != (b"quick_check", None, newest_file):
             return None
         if not (address := wal_index()) or any(ctypes.string_at(address, _INDEX_HEADER_BYTES)):
             return None
         if code := self._check.result_code(self._filename(db, b"main"), vfs):
             return code
-        # Rename the pragma to one that SQLite ignores. Answering OK would leave a column without a name, on which
+        # Rename the pragma to one that SQLite ignores. Returning OK would leave a column without a name, on which
         # libdqlite would crash if this were a client's query after all.
         ctypes.memmove(ctypes.cast(pragma, POINTER(c_void_p))[1], b"_", 1)
         return None

@@ -2,15 +2,15 @@
 
 A node that is handing over leadership votes for the target of the handover, even if it has already voted in that term
 (`is_transferee` in libdqlite's election.c). It recognises the target by the id in the request. An alias is the id of no
-member, so the node applies raft's ordinary rule to every candidate. The node uses this id for nothing else than to
-remember its vote: it sends the answer to the member that opened the connection.
+member, so the node applies raft's ordinary rule to every candidate. The node only uses this id to record its vote, and
+sends the response to the member that opened the connection.
 
 For example, A hands over to B, whose messages are delayed. C asks for votes in the same term. A votes for C and then
 for B, and both lead. A handover needs no second vote, because B asks in a new term.
 
 The alias is the id with its top bit set, and the files metadata1 and metadata2 record a vote under it. The candidate's
 proxy and the voter's proxy both set it, and the engine sets the same bit itself. A proxy that cannot parse a later
-library's messages ends the connection, and logs "cannot parse raft messages".
+library's messages closes the connection, and logs "cannot parse raft messages".
 
 tests/unit/dbaccessor/dqlite/raft/test_election_model.py lets spin try every order of events in
 tests/support/models/elections.pml, with three voters and two terms (three in `tox -e long`). It finds two leaders

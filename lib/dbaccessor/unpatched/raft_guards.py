@@ -1,15 +1,16 @@
-"""Connects the guards of raft to a member's proxy. Two of them are small enough to stand here.
+"""Connects the raft guards to a member's proxy, and implements two small ones.
 
-A leader may change the members only after it has committed an entry of its own term, and libdqlite does not check this.
-`member.leader.change_gate` waits for that commit, but the node could lose its leadership and win another term before it
-reads the change. A connection would not show that: it stays open, and a change needs no open database. So no vote
-request leaves the node from before that wait until the node has answered the change. A promotion that waits for its
-member to catch up fails when the leader steps down, so it stays within the term too. The only voter of a cluster needs
-no votes. It is part of every majority, also after one change. tests/support/models/member_changes.pml is a model.
+A leader may only change the membership after committing an entry of its own term, which libdqlite does not check.
+`member.leader.change_gate` waits for that commit, but the node could lose leadership and win another term before it
+reads the change. The connection would not reveal this, because it stays open and a change needs no open database.
+Outgoing vote requests are therefore blocked from before that wait until the node has responded to the change. A
+promotion that is waiting for its member to catch up fails when the leader steps down, so it also stays within the term.
+A cluster's only voter needs no votes, and is part of every majority, even after one change. See the model in
+tests/support/models/member_changes.pml.
 
-A voter in a newer term refuses a pre-vote for an older term, but does not name its own term. If the refused candidate
-has the newest log, no other node can win either, and the cluster would have no leader for ever. So a node without a
-leader is moved into the newest term in which others ask for votes.
+A voter in a newer term rejects a pre-vote for an older term without reporting its own term. If the rejected candidate
+has the newest log, no other node can win either, and the cluster would never elect a leader. A leaderless node is
+therefore moved to the newest term in which others request votes.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/member/test_change_gate.py and test_later_term.py
@@ -39,7 +40,7 @@ from dbaccessor.unpatched.old_entries import OldEntries
 
 @dataclass(frozen=True)
 class RaftGuards(Guards):
-    """Guards the node in `data_dir`. `is_proven` says that the functional tests have passed on its library."""
+    """Guards the node in `data_dir`. `is_proven` is true if the functional tests have passed on its library."""
 
     data_dir: Path
     is_changing: Callable[[], bool]
@@ -47,8 +48,8 @@ class RaftGuards(Guards):
     is_proven: bool
 
     def for_arriving(self, following: Following) -> Callable[[Pieces], memoryview]:
-        old = OldEntries(self.data_dir, lambda: following.offered > 0)
-        return lambda pieces: old.without(raft_aliases.rewrite(pieces))
+        old_entries = OldEntries(self.data_dir, lambda: following.offered > 0)
+        return lambda pieces: old_entries.without(raft_aliases.rewrite(pieces))
 
     def leaving(self, pieces: Pieces) -> memoryview:
         if any(message is not None and message.kind == REQUEST_VOTE for _, message in pieces) and self.is_changing():
@@ -62,6 +63,6 @@ class RaftGuards(Guards):
     async def watch(self, asked: Callable[[], tuple[int, int] | None], timing: Callable[[], Timing]) -> None:
         while True:
             await asyncio.sleep(2 * timing().election_seconds)
-            if (found := asked()) is not None:
-                with closing(LocalNode(found[0])) as node:
-                    await new_term.enter(found[1], node, timing())
+            if (vote_request := asked()) is not None:
+                with closing(LocalNode(vote_request[0])) as node:
+                    await new_term.enter(vote_request[1], node, timing())

@@ -1,11 +1,11 @@
-"""Ends a transaction as soon as it outgrows `size_limits`, before it fills the memory. `sqlite_hooks` calls `Guard`.
+"""Aborts a transaction as soon as it exceeds `size_limits`, before it exhausts memory. Used by `sqlite_hooks`.
 
-libdqlite removes a progress handler before each statement. But SQLite reports a full cache in another way: it spills a
-changed page into the write-ahead log. So we let it spill at the limit, and fail that write. SQLite then rolls the whole
-transaction back. No spilled page ever reaches libdqlite, which could not take it back.
+libdqlite removes any progress handler before each statement. However, SQLite also reveals a full cache by spilling a
+dirty page to the write-ahead log. This module makes it spill at the limit and fails that write, so SQLite rolls back
+the whole transaction. No spilled page ever reaches libdqlite, which could not undo it.
 
-A COMMIT writes to the same file. Its first write gives the file its own methods back, until the COMMIT is over. This
-costs two calls of Python per COMMIT, and none per statement, row or page.
+A COMMIT writes to the same file. Its first write restores the file's original methods until the COMMIT is over. This
+costs two Python calls per COMMIT, and none per statement, row or page.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
@@ -34,7 +34,7 @@ class _Methods(ctypes.Structure):
 
 
 class Guard:
-    """`declare` returns a function of SQLite, and `is_too_large` judges the transaction of a connection."""
+    """Intercepts log writes. `declare` looks up a SQLite function. `is_too_large` checks a connection's transaction."""
 
     def __init__(self, declare: Callable[..., Any], is_too_large: Callable[[int], bool]) -> None:
         self._is_too_large = is_too_large
@@ -52,7 +52,7 @@ class Guard:
         self._connections: dict[int, int] = {}
 
     def attach(self, db: int, limit_bytes: int) -> None:
-        """Guard the connection, which has no open transaction. Without a log, it goes on as before."""
+        """Guard a connection that has no open transaction. Does nothing if it has no write-ahead log."""
         log = c_void_p()
         self._file_control(db, b"main", _FCNTL_JOURNAL_POINTER, byref(log))
         if not log.value or not (methods := c_void_p.from_address(log.value).value):
@@ -65,7 +65,7 @@ class Guard:
         if methods == self._original:
             self._connections[log.value] = db
             self._intercept(log.value)
-            # An odd number, because SQLite takes a multiple of 256 for OFF.
+            # An odd number, because SQLite treats a multiple of 256 as OFF.
             pages = limit_bytes // size_limits.PAGE_BYTES | 1
             self._exec(db, b"PRAGMA cache_spill = %d" % pages, None, None, None)
 
@@ -83,7 +83,7 @@ class Guard:
     def _write(self, log: int, data: int, size: int, offset: int) -> int:
         db = self._connections[log]
         if self.take_spills(db):
-            # After BUSY, SQLite keeps the page and goes on. That is for a limit that has risen since `attach`.
+            # After BUSY, SQLite keeps the page and continues. This handles a limit that has been raised since `attach`.
             return errors.RUNAWAY if self._is_too_large(db) else errors.BUSY
         c_void_p.from_address(log).value = self._original
         self._wal_hook(db, self._on_committed, log)

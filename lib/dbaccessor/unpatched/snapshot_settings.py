@@ -1,4 +1,4 @@
-"""Changes the snapshot settings of a running node, which the library refuses, by finding them in the node's object.
+"""Changes a running node's snapshot settings, which the library does not allow, by writing to the node object.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/dqlite/test_node.py
@@ -11,33 +11,34 @@ import struct
 from collections.abc import Callable
 from typing import Any
 
-# A node object has a few kilobytes.
+# A node object is a few kilobytes in size.
 _MAX_OBJECT_BYTES = 1 << 16
 # Two valid pairs of snapshot settings, which no other field of a node object is likely to hold.
-_MARKS = ((0x1A2B3C4D, 0x5E6F7081), (0x2B3C4D5E, 0x6F708192))
+_SENTINELS = ((0x1A2B3C4D, 0x5E6F7081), (0x2B3C4D5E, 0x6F708192))
 
 
 def find_setter(ffi: Any, c: Any, handle: Any) -> Callable[[int, int], None] | None:
     """Return a function that sets the threshold and the trailing count of a node that has not started, or None.
 
-    No layout is assumed. The library's own setter stores two different pairs, and only a place that shows both is
-    used. The search ends at the error message, which is a field of the same object. Set real values afterwards.
+    No layout is assumed. The library's own setter stores two different pairs in turn, and only an offset at which both
+    appear is used. The search stops at the error message, which is a field of the same object. The caller must set real
+    values afterwards.
 
-    Raft's thread only reads these two aligned words, whenever it considers or ends a snapshot. So they may be written
-    while the node runs, until it is destroyed. The trailing count must never be 0.
+    Raft's thread only reads these two aligned words, whenever it considers or finishes a snapshot. So they may be
+    written while the node runs, until it is destroyed. The trailing count must never be 0.
     """
     start = ffi.cast("char *", handle)
     size = int(ffi.cast("intptr_t", c.dqlite_node_errmsg(handle))) - int(ffi.cast("intptr_t", handle))
     if not 0 < size <= _MAX_OBJECT_BYTES:
         return None
-    places = set(range(0, size, 4))
-    for marks in _MARKS:
-        c.dqlite_node_set_snapshot_params(handle, *marks)
+    offsets = set(range(0, size, 4))
+    for sentinels in _SENTINELS:
+        c.dqlite_node_set_snapshot_params(handle, *sentinels)
         content = ffi.buffer(start, size)[:]
-        places = {place for place in places if content.startswith(struct.pack("=II", *marks), place)}
-    if len(places) != 1:
+        offsets = {offset for offset in offsets if content.startswith(struct.pack("=II", *sentinels), offset)}
+    if len(offsets) != 1:
         return None
-    words = ffi.cast("uint32_t *", start + places.pop())
+    words = ffi.cast("uint32_t *", start + offsets.pop())
 
     def set_words(threshold: int, trailing: int) -> None:
         words[1] = trailing

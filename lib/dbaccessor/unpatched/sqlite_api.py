@@ -45,7 +45,7 @@ class SqliteApi:
         self.column_decltype = declare("column_decltype", c_char_p, c_int)
         self.finalize = CFUNCTYPE(c_int, c_void_p)(("sqlite3_finalize", self.library))
 
-        # The first argument of these is the context of a call of an SQL function, or one of the call's values.
+        # The first argument of these is an SQL function's call context, or one of its argument values.
         self.context_db_handle = declare("context_db_handle", c_void_p)
         self.value_int64 = declare("value_int64", c_int64)
         self.value_text = declare("value_text", c_char_p)
@@ -59,8 +59,8 @@ class SqliteApi:
         return ctypes.PYFUNCTYPE(result, c_void_p, *more_arguments)((f"sqlite3_{name}", self.library))
 
     def read_status(self, db: int, counter: int) -> int:
-        """Return the present value of one of the connection's SQLITE_DBSTATUS counters."""
-        present = c_uint()
+        """Return the current value of one of the connection's SQLITE_DBSTATUS counters."""
+        current = c_uint()
         highest = c_int()
-        self.db_status(db, counter, ctypes.byref(present), ctypes.byref(highest), False)
-        return present.value
+        self.db_status(db, counter, ctypes.byref(current), ctypes.byref(highest), False)
+        return current.value

@@ -1,8 +1,8 @@
-"""Sets up each SQLite connection of a node, whichever client has opened it. `wal_guard` calls `Hooks.attach`.
+"""Sets up every SQLite connection of a node, regardless of its client. `wal_guard` calls `Hooks.attach`.
 
-A connection gets safe pragmas, a commit hook, and the SQL functions that our clients call. The engine does the same
-in C. As in `wal_guard`, the callbacks run on the node's threads. They cost one call of Python for each COMMIT of a
-write, and three for each connection of a client. `runaway` adds its own.
+A connection gets safe pragmas, a commit hook, and the SQL functions that our clients call. The engine does the same in
+C. As in `wal_guard`, the callbacks run on the node's threads. They cost one Python call per write COMMIT, and three per
+client connection. `runaway` adds its own.
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py
@@ -27,13 +27,13 @@ from dbaccessor.unpatched.sqlite_api import SqliteApi
 
 _PRAGMAS: Final = (
     # Keep all changed pages in memory until COMMIT. If SQLite writes some of them to the log earlier, and a failed
-    # statement then takes them back, libdqlite does not replicate the COMMIT, and aborts at the next write.
+    # statement then rolls them back, libdqlite does not replicate the COMMIT, and aborts at the next write.
     b"PRAGMA cache_spill = OFF;"
     # Overwrite deleted rows only in pages that are written anyway. Debian's SQLite overwrites every freed page.
     b"PRAGMA secure_delete = FAST;"
 )
-# SQLite 3.53 turns a real into text with up to 17 digits, and 3.40 with 15. An index on such a text would lose its rows
-# in an upgrade, and members would disagree. A SQLite without this option prints 15.
+# SQLite 3.53 converts a real to text with up to 17 digits, and 3.40 with 15. An index on such text would lose rows
+# after an upgrade, and members would disagree. Versions without this option use 15.
 _DBCONFIG_FP_DIGITS = 1023
 _REAL_DIGITS = 15
 _DBSTATUS_CACHE_USED: Final = 1
@@ -47,9 +47,9 @@ _SqlFunction = CFUNCTYPE(None, c_void_p, c_int, POINTER(c_void_p))
 
 
 class Hooks:
-    """Uses the SQLite of the libdqlite at `path`. Keep this object for as long as the process runs.
+    """Hooks into the SQLite of the libdqlite at `path`. Keep this object alive for as long as the process runs.
 
-    A connection is known by its address `db`.
+    A connection is identified by its address, `db`.
     """
 
     def __init__(self, path: str) -> None:
@@ -79,7 +79,7 @@ class Hooks:
         }
 
     def attach(self, db: int) -> int:
-        """Set up a new connection. Return SQLite's result code: an error fails the opening."""
+        """Set up a new connection and return SQLite's result code. An error makes opening the connection fail."""
         sqlite = self._sqlite
         CONNECTIONS.note_opening(db)
         self._forgetting_rowids.discard(db)  # A closed connection may have had this address.
@@ -94,7 +94,7 @@ class Hooks:
         max_pages = size_limits.MAX_DATABASE_BYTES // size_limits.PAGE_BYTES
         return int(sqlite.exec(db, _PRAGMAS + b"PRAGMA max_page_count = %d" % max_pages, None, None, None))
 
-    # The hooks of a transaction's end.
+    # Commit and rollback hooks.
 
     def _before_commit(self, db: int) -> bool:
         """Return True to roll the transaction back."""
@@ -107,12 +107,13 @@ class Hooks:
         """Switch off SQLite's automatic checkpoint. libdqlite's own checkpoints, after replication, remain.
 
         At 1,000 frames, the automatic one copies a transaction into the database before it is replicated. If the node
-        is deposed and leads again, it returns rows that were never committed, or reports a malformed database. Its
-        writes then spread the damage. tests/functional/dbaccessor/member/test_deposed_leader.py shows this.
+        is deposed and becomes leader again, it returns rows that were never committed, or reports a malformed database.
+        Its writes then spread the damage. tests/functional/dbaccessor/member/test_deposed_leader.py shows this.
 
-        There is no earlier moment. libdqlite switches the checkpoint off while the connection opens, but SQLite applies
-        its default afterwards, and libdqlite refuses `PRAGMA wal_autocheckpoint`. Restarting each former leader is no
-        remedy either: replaying a long log outlasts an election timeout, so two voters can restart each other for ever.
+        This cannot be done earlier. libdqlite disables the checkpoint while the connection opens, but SQLite applies
+        its default afterwards, and libdqlite rejects `PRAGMA wal_autocheckpoint`. Restarting each former leader would
+        not work either: replaying a long log takes longer than an election timeout, so two voters could restart each
+        other forever.
         """
         self._sqlite.wal_autocheckpoint(db, 0)
 
@@ -127,7 +128,7 @@ class Hooks:
     # The SQL functions.
 
     def _take_reader_token(self, context: int, _count: int, arguments: Any) -> None:
-        """Register a connection that only reads. Fail if the leader has ended its earlier read."""
+        """Register a read-only connection. Fail if the leader has aborted its earlier read."""
         db = self._sqlite.context_db_handle(context)
         self._tokens.add_reader(db, self._sqlite.value_int64(arguments[0]))
         if CONNECTIONS.is_ended(db):
@@ -157,7 +158,7 @@ class Hooks:
     def _check_deferred(self, context: int, _count: int, _arguments: Any) -> None:
         """Fail while a deferred foreign key is violated."""
         db = self._sqlite.context_db_handle(context)
-        self._forget_rowid(db)  # The next statement is another caller's.
+        self._forget_rowid(db)  # The next statement belongs to another caller.
         if self._sqlite.read_status(db, _DBSTATUS_DEFERRED_FKS):
             self._sqlite.result_error(context, group.VIOLATED.encode(), -1)
 
@@ -175,8 +176,8 @@ class Hooks:
 
 
 def _count_pages_to_vacuum(_context: int, _schema: int, _pages: int, _free_pages: int, _page_bytes: int) -> int:
-    """Keep all free pages, because libdqlite writes beyond a buffer in the snapshot of a database that has shrunk.
+    """Keep all free pages, because libdqlite overflows a buffer when it snapshots a database that has shrunk.
 
-    SQLite asks this only under `auto_vacuum = FULL`, which imports kept up to version 0.4.0.
+    SQLite only calls this with `auto_vacuum = FULL`, which imports preserved up to version 0.4.0.
     """
     return 0

@@ -6,9 +6,9 @@ through SQLite's public `sqlite3_auto_extension` and `sqlite3_io_methods`. The a
 transactions during a long read defeat a size limit. Requesting the third part in advance leaves longer logs crashing,
 and makes each write copy all parts.
 
-This costs two calls of Python per new connection, and one per further part. A distribution's libdqlite shares its
-SQLite with Python's `sqlite3`, so opening a connection there also runs our code for a few microseconds. If a signal
-handler raises just then, the exception is only printed.
+This costs two Python calls per new connection, and one per further part. A distribution's libdqlite shares its SQLite
+with Python's `sqlite3`, so opening a connection there also runs our code for a few microseconds. If a signal handler
+raises just then, the exception is only printed.
 
 Our callbacks run on the node's threads, which must first acquire the GIL. They keep the GIL while they call SQLite
 (ctypes.PyDLL), because these calls are quick and never block.
@@ -51,7 +51,7 @@ _SHM_MAP: Final = "int (*)(sqlite3_file *, int, int, int, void **)"
 _CONTROL: Final = "int (*)(sqlite3_file *, int, void *)"
 
 # `install` parses these types in advance, because cffi takes a lock when a type is first used. If another thread forked
-# the process at that moment, the child would wait for this lock for ever when it opens its first connection.
+# the process at that moment, the child would wait for this lock forever when it opens its first connection.
 _SQLITE_TYPES: Final = ("uintptr_t", "sqlite3_vfs *", "sqlite3_file *", "io_methods_2 *", _ENTRY, _SHM_MAP, _CONTROL)
 
 _OK: Final = 0
@@ -72,12 +72,12 @@ def install(path: str) -> str | None:
     Call this once per process, right after loading the library. If that is impossible, change nothing, and return the
     reason with its remedy.
     """
-    if problem := _reach_problem(path):
+    if problem := _find_linking_problem(path):
         return problem
     sqlite = cffi.FFI()
     sqlite.cdef(_DECLARATIONS)
-    for each in _SQLITE_TYPES:
-        sqlite.typeof(each)
+    for type_name in _SQLITE_TYPES:
+        sqlite.typeof(type_name)
     # Load SQLite's functions through libdqlite, so that they belong to the copy of SQLite that libdqlite uses.
     functions: Any = sqlite.dlopen(path, os.RTLD_NOW | os.RTLD_NODELETE)
     file_control = ctypes.PyDLL(path).sqlite3_file_control
@@ -87,18 +87,18 @@ def install(path: str) -> str | None:
     # Our copy of each table of file methods, by the address of the original table.
     tables: dict[int, Any] = {}
 
-    def pointer(kind: str, db: Any, op: int) -> Any:
+    def read_pointer(kind: str, db: Any, op: int) -> Any:
         out = ctypes.c_void_p()
         file_control(int(sqlite.cast("uintptr_t", db)), None, op, ctypes.byref(out))
         return sqlite.cast(kind, out.value or 0)
 
-    def opened(db: Any, _error: Any, _api: Any) -> int:
-        # SQLite calls this for a new connection, before its first statement. With a distribution's libdqlite, `opened`
+    def on_open(db: Any, _error: Any, _api: Any) -> int:
+        # SQLite calls this for a new connection, before its first statement. With a distribution's libdqlite, `on_open`
         # also gets the connections of Python's own sqlite3 module, and must leave them unchanged.
-        vfs = pointer("sqlite3_vfs *", db, _FCNTL_VFS_POINTER)
+        vfs = read_pointer("sqlite3_vfs *", db, _FCNTL_VFS_POINTER)
         name: Any = sqlite.string(vfs.zName) if vfs else b""
         if name.startswith(_DQLITE):
-            file = pointer("sqlite3_file *", db, _FCNTL_FILE_POINTER)
+            file = read_pointer("sqlite3_file *", db, _FCNTL_FILE_POINTER)
             address = int(sqlite.cast("uintptr_t", file.pMethods))
             if address not in tables:
                 tables[address] = _wrap(sqlite, file.pMethods, check)
@@ -108,20 +108,23 @@ def install(path: str) -> str | None:
             return hooks.attach(connection)
         return _OK
 
-    entry = sqlite.callback(_ENTRY, opened, error=_OK)
-    _keep_for_ever(entry)
+    entry = sqlite.callback(_ENTRY, on_open, error=_OK)
+    _keep_alive(entry)
     return None if (code := functions.sqlite3_auto_extension(entry)) == _OK else f"SQLite returned code {code}"
 
 
-def _reach_problem(path: str) -> str | None:
-    """The hooks go to the SQLite that libdqlite names. But the linker prefers one in the global scope."""
-    named, preferred = (
+def _find_linking_problem(path: str) -> str | None:
+    """Return why the hooks cannot reach the SQLite that libdqlite will use, or None.
+
+    The hooks attach to the SQLite that libdqlite links against, but the linker prefers one in the global scope.
+    """
+    linked_address, global_address = (
         ctypes.cast(getattr(ctypes.CDLL(scope), "sqlite3_auto_extension", 0), ctypes.c_void_p).value
         for scope in (path, None)
     )
-    if named is None:
+    if linked_address is None:
         return f"{path} does not expose its SQLite: use a libdqlite that is dynamically linked with SQLite"
-    if preferred not in (None, named):
+    if global_address not in (None, linked_address):
         return (
             "another SQLite is in this process's global scope, and libdqlite would use that one: remove it from"
             " LD_PRELOAD, or do not load it with RTLD_GLOBAL"
@@ -132,8 +135,8 @@ def _reach_problem(path: str) -> str | None:
 def _wrap(sqlite: Any, methods: Any, check: quick_check.QuickCheck) -> Any:
     """Return a copy of `methods` whose xShmMap accepts the parts in any order.
 
-    From its first xShmMap to its first commit, a file also offers its pragmas to `check`. Doing that all the time would
-    cost a call of Python for each commit, and for each entry that a follower applies.
+    From its first xShmMap to its first commit, a file also passes its pragmas to `check`. Doing so permanently would
+    cost a Python call for each commit, and for each entry that a follower applies.
     """
 
     def address(pointer: Any) -> int:
@@ -145,9 +148,9 @@ def _wrap(sqlite: Any, methods: Any, check: quick_check.QuickCheck) -> Any:
     original_control = ctypes.PYFUNCTYPE(integer, void, integer, void)(address(methods.xFileControl))
 
     def shm_map(file: Any, part: int, size: int, extend: int, out: Any) -> int:
-        file.pMethods = offering
-        for each in range(part + 1):
-            code: int = original_map(address(file), each, size, extend, address(out))
+        file.pMethods = checking_methods
+        for part_index in range(part + 1):
+            code: int = original_map(address(file), part_index, size, extend, address(out))
             # `out` is NULL if this part does not exist and must not be created. Then no later part exists either.
             if code != _OK or out[0] == sqlite.NULL:
                 return code
@@ -161,22 +164,22 @@ def _wrap(sqlite: Any, methods: Any, check: quick_check.QuickCheck) -> Any:
     def control(file: Any, op: int, argument: Any) -> int:
         code = check.answer(address(file), address(argument), lambda: first_part(file)) if op == _FCNTL_PRAGMA else None
         if op == _FCNTL_COMMIT_PHASETWO:
-            file.pMethods = plain
+            file.pMethods = plain_methods
         return int(original_control(address(file), op, address(argument))) if code is None else code
 
     on_map = sqlite.callback(_SHM_MAP, shm_map, error=_IOERR_SHMMAP)
     on_control = sqlite.callback(_CONTROL, control, error=_IOERR)
-    plain = sqlite.new("io_methods_2 *", methods[0])
+    plain_methods = sqlite.new("io_methods_2 *", methods[0])
     # The copy omits the methods of version 3. They are for memory-mapped database files, which Dqlite does not have.
-    plain.iVersion = 2
-    plain.xShmMap = on_map
-    offering = sqlite.new("io_methods_2 *", plain[0])
-    offering.xFileControl = on_control
-    _keep_for_ever(on_map, on_control, plain, offering)
-    return plain
+    plain_methods.iVersion = 2
+    plain_methods.xShmMap = on_map
+    checking_methods = sqlite.new("io_methods_2 *", plain_methods[0])
+    checking_methods.xFileControl = on_control
+    _keep_alive(on_map, on_control, plain_methods, checking_methods)
+    return plain_methods
 
 
-def _keep_for_ever(*called_by_c: Any) -> None:
+def _keep_alive(*references: Any) -> None:
     """Never free these objects, not even when the interpreter exits: a running node may open connections then."""
-    for each in called_by_c:
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(each))
+    for reference in references:
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(reference))

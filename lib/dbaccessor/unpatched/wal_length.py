@@ -24,7 +24,7 @@ _VERSION = 3007000
 # One copy of the wal-index header. Only iVersion and mxFrame (the log's length in frames) are unpacked.
 _HEADER = struct.Struct("=I12xI28x")
 # The time between two listings of the memory files. A listing takes a system call for each descriptor, and there can be
-# thousands. Between two listings, only the logs whose length has changed lately are read.
+# thousands. Between two listings, only the logs whose length has changed recently are read.
 _LIST_SECONDS = 5.0
 
 
@@ -58,23 +58,23 @@ class WalIndexes:
 
     def _list(self, now: float) -> None:
         self._listed_at = now
-        found = {}
+        files = {}
         # os is used here because Path takes several times as long.
         for name in os.listdir(_DESCRIPTORS):  # noqa: PTH208
             with contextlib.suppress(OSError):
                 fd = int(name)
                 is_known = fd in self.files and self.files[fd] == _identity(fd)
                 if is_known or os.readlink(f"{_DESCRIPTORS}/{name}").startswith(_FILE):  # noqa: PTH115
-                    found[fd] = self.files[fd] if is_known else _identity(fd)
-        self.files = found
+                    files[fd] = self.files[fd] if is_known else _identity(fd)
+        self.files = files
 
     def _read(self, descriptors: Iterable[int]) -> dict[int, int | None]:
         return {fd: _frames(fd, self.files[fd]) for fd in descriptors if fd in self.files}
 
 
 def _identity(fd: int) -> tuple[int, int]:
-    state = os.fstat(fd)
-    return state.st_dev, state.st_ino
+    status = os.fstat(fd)
+    return status.st_dev, status.st_ino
 
 
 def _longest(lengths: Iterable[int | None]) -> int | None:
@@ -89,10 +89,10 @@ def _frames(fd: int, identity: tuple[int, int]) -> int | None:
     try:
         if _identity(fd) != identity:
             return None
-        both = os.pread(fd, 2 * _HEADER.size, 0)
+        headers = os.pread(fd, 2 * _HEADER.size, 0)
     except OSError:
         return None
-    if len(both) < 2 * _HEADER.size or both[: _HEADER.size] != both[_HEADER.size :]:
+    if len(headers) < 2 * _HEADER.size or headers[: _HEADER.size] != headers[_HEADER.size :]:
         return None
-    version, frames = _HEADER.unpack(both[: _HEADER.size])
+    version, frames = _HEADER.unpack(headers[: _HEADER.size])
     return int(frames) if version == _VERSION else None

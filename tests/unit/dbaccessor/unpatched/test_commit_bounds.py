@@ -51,7 +51,7 @@ def test_a_new_leader_needs_its_whole_log_before_any_acknowledgement(indexes: In
 
 
 @pytest.mark.parametrize("message", [entries(11, 10, CHANGE, 1), entries(12, 10)], ids=["seen", "missed"])
-def test_an_entry_that_may_change_the_members_is_needed_at_once(indexes: Indexes, message: Message):
+def test_entry_that_may_change_the_membership_is_needed_immediately(indexes: Indexes, message: Message):
     indexes.record_sent(message)
 
     assert indexes.report(7) == ReadIndex(7, needed=12, commit=10, changed=12)
@@ -64,7 +64,7 @@ def test_an_acknowledgement_beyond_what_was_sent_proves_nothing(indexes: Indexes
     assert indexes.report(7) == ReadIndex(7, needed=12, commit=10, changed=10)
 
 
-def test_a_newer_term_leaves_no_answer(indexes: Indexes):
+def test_newer_term_gives_an_empty_read_index(indexes: Indexes):
     assert indexes.report(8) == ReadIndex()
 
 

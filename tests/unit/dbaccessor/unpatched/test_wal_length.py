@@ -75,7 +75,7 @@ def test_frames_is_none_for_an_inconsistent_header(files: list[int], indexes: Wa
     assert indexes.frames() is None
 
 
-def test_new_wal_index_is_found_at_once_if_none_was_known():
+def test_new_wal_index_is_found_immediately_if_none_was_known():
     indexes = WalIndexes()
     for frames in (17, 18):
         # As after a restart of the node: the file is new, even if the descriptor has the same number.
