@@ -1,1 +1,1 @@
-"""SQL text and values: tokens, the checks of a statement, rows, and the tables that this package adds."""
+"""SQL text and values: tokenizing, statement checks, result rows, and this package's internal tables."""

@@ -3,8 +3,8 @@
 libdqlite sends the values of columns with exactly these types in a special form. NULL then arrives as 0 or '', and a
 value that does not fit the form aborts the node.
 
-The abort is in `value_type`: for a text or a real in a BOOLEAN column, and for a real or a blob in the others. The row
-stays in the database, so reading it again crashes the next leader.
+The abort is in `value_type`. It happens for text or a real in a BOOLEAN column, and for a real or a blob in the others.
+The row stays in the database, so reading it again crashes the next leader.
 
 Versions: all
 Test: tests/functional/dbaccessor/dqlite/test_sql_features.py
@@ -24,7 +24,7 @@ from dbaccessor.sql.tokens import Token
 _SUFFIX: Final = "(0)"
 _SPECIAL: Final = frozenset({"BOOLEAN", "DATE", "DATETIME", "TIMESTAMP"})
 _TABLE_CONSTRAINTS: Final = ("CONSTRAINT", "PRIMARY", "UNIQUE", "CHECK", "FOREIGN")
-# The words that end a column's type. SQLite also cuts ALWAYS off the end of a type.
+# The words that end a column's type. SQLite also strips ALWAYS from the end of a type.
 _AFTER_TYPE: Final = (
     *("CONSTRAINT", "PRIMARY", "NOT", "NULL", "UNIQUE", "CHECK", "DEFAULT", "COLLATE", "REFERENCES", "DEFERRABLE"),
     *("GENERATED", "ALWAYS", "AS"),

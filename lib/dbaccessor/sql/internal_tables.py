@@ -1,6 +1,7 @@
-"""The tables and triggers that this package adds to a database, and how to tell them from a user's of the same name.
+"""Identifies the tables and triggers that this package adds to a database.
 
-Only the definition counts, never the name alone. So no code drops, hides or changes a user's table by mistake.
+They are recognized by their definition, never by name alone, so that a user's table with the same name is never
+dropped, hidden or changed by mistake.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from dbaccessor.sql.tokens import Token
 FENCE: Final = "schema_incarnation"
 MARKS: Final = "schema_commit_mark"
 WATCH_LOG: Final = "schema_change"
-# Every database has these from its first write on. The log of watches comes with the first watch, if its name is free.
+# Every database gets these tables at its first write. The watch log is created by the first watch, if its name is free.
 RESERVED: Final = (FENCE, "schema_patch", "schema_needs", MARKS)
 # Yields the name and the definition of everything that has one of our names.
 QUERY: Final = (
@@ -35,7 +36,7 @@ _TABLE: Final = re.compile(
 _TRIGGER: Final = re.compile(
     r'CREATE TRIGGER "schema_change_(before_)?(insert|update|delete)_.*\b(INTO|FROM|UPDATE) schema_change\b', re.DOTALL
 )
-# The same definitions as patterns of GLOB.
+# The same definitions as GLOB patterns.
 _TABLE_GLOBS: Final = (
     "schema_incarnation (incarnation TEXT NOT NULL PRIMARY KEY)",
     "*_patch (number INTEGER NOT NULL PRIMARY KEY, name TEXT NOT NULL)",
@@ -60,11 +61,12 @@ def is_own(sql: str | None) -> bool:
 
 
 def is_internal_trigger(sql: str | None) -> bool:
-    """Return whether this text defines a trigger of a watch. It can be one only if the log is not a user's table."""
+    """Return whether this SQL defines a watch trigger. Only meaningful if the watch log is not a user's table."""
     return _TRIGGER.match(sql or "") is not None
 
 
 def taken(name: str) -> errors.Refused:
+    """Return the error for an attempt to use a reserved name."""
     return errors.Refused(f"the name {name} is reserved for one of dbaccessor's own tables: choose a different name")
 
 

@@ -1,8 +1,8 @@
-"""The table in which each write transaction leaves a mark, and the SQL for it. No I/O.
+"""The commit mark table, in which each write transaction records that it committed, and its SQL. No I/O.
 
-A mark is a random id, which the transaction inserts just before its COMMIT. It names an *anchor*: a committed mark that
-the client has read before. The insert fails if the anchor is gone, or if the id is there already. Old marks are deleted
-in order, so an id outlives its anchor, and can be committed only once. See docs/contribute/client-internals.md.
+A mark is a random id that the transaction inserts just before its COMMIT. It refers to an *anchor*: a committed mark
+that the client has read earlier. The insert fails if the anchor is gone or the id already exists. Old marks are deleted
+in order, so an id outlives its anchor and can only be committed once. See docs/contribute/client-internals.md.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from typing import Final, NamedTuple
 
 from dbaccessor.sql.internal_tables import MARKS
 
-# Returns 1 if the open transaction has anything to commit, and otherwise 0. A node before 0.7.0 lacks it.
+# Returns 1 if the open transaction has anything to commit, and otherwise 0. Nodes older than 0.7.0 lack it.
 CHANGES_FUNCTION: Final = "ha_controller_has_changes"
 
 KEPT = 10_000
-# Delete this many at once, because each deletion writes one more page.
+# Delete old marks in batches of this size, because each deletion writes one more page.
 _SURPLUS: Final = 500
 
 # Without a rowid, an insert leaves last_insert_rowid() as it is. `changed` is NULL for a transaction that is void.
@@ -29,7 +29,7 @@ NEWEST: Final = (
     f"SELECT mark_number, mark_id, (SELECT min(mark_number) FROM {MARKS}) FROM {MARKS} ORDER BY 1 DESC LIMIT 1"
 )
 LAST_COMMIT: Final = f"SELECT mark_id FROM {MARKS} WHERE changed IS NOT NULL ORDER BY mark_number DESC LIMIT 1"
-# Yields the anchor's row and the mark's row, as far as they exist.
+# Returns the anchor's row and the mark's row, if they exist.
 FIND: Final = (
     f"SELECT mark_id, changed, inserted FROM {MARKS} WHERE mark_number >= ?1"
     " AND (mark_id = ?3 OR mark_number = ?1 AND mark_id = ?2)"
@@ -37,7 +37,7 @@ FIND: Final = (
 
 
 class Anchor(NamedTuple):
-    """A row of NEWEST."""
+    """A committed mark and the number of the oldest mark, as returned by NEWEST."""
 
     number: int
     id: int

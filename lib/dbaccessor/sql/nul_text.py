@@ -1,11 +1,11 @@
-"""Keeps text with NUL out of a database, because libdqlite sends a text only up to its first NUL.
+"""Keeps text that contains NUL out of a database, because libdqlite truncates text at the first NUL when sending it.
 
-A client cannot see that a text was cut, and a check of each row on the node would need the GIL for each row. So the
-ways in are closed: parameters (`dbaccessor.sql.parameters`), statements that spell such a text, and imported files.
-A statement that turns a blob into text in another way escapes this.
+A client cannot detect the truncation, and checking each row on the node would need the GIL for every row. Such text is
+therefore rejected on the way in: in parameters (`dbaccessor.sql.parameters`), in statements that construct it, and in
+imported files. A statement that converts a blob to text in some other way is not detected.
 
-NUL is harmless within an expression. So a query that spells one runs inside another query, which fails if a value of
-the result has NUL. A write is refused unless its text shows that the NUL is only counted, compared or removed.
+NUL is harmless inside an expression, so a query that constructs one is wrapped in another query, which fails if a
+result value contains NUL. A write is rejected unless its SQL shows that the NUL is only counted, compared or removed.
 """
 
 from __future__ import annotations
@@ -24,22 +24,25 @@ _ZERO_BYTE: Final = re.compile(r"(..)*00")
 # The result of these functions and clauses does not contain the text.
 _MEASURES: Final = ("INSTR", "HEX", "LENGTH", "OCTET_LENGTH", "UNICODE", "TYPEOF", "CHECK", "EXISTS")
 _COUNTS: Final = ("COUNT", "SUM", "TOTAL", "AVG")
-# These take their second argument out of the first.
+# These remove their second argument from the first.
 _REMOVERS: Final = ("REPLACE", "TRIM", "LTRIM", "RTRIM")
 _CONDITIONS: Final = ("WHERE", "ON", "HAVING", "WHEN", "BY")
 _VALUES: Final = ("SELECT", "DISTINCT", "ALL", "VALUES", "SET", "RETURNING", "THEN", "ELSE", "DEFAULT", "AS", "BEGIN")
-# `_sign_of` turns tokens into the letters of these patterns: `c` compares, and `o` is a name, a literal or a parameter.
+# `_token_symbol` maps tokens to the letters in these patterns: `c` is a comparison, `n` is NOT, and `o` is a name,
+# literal or parameter.
 _OPERAND: Final = r"(?:o(?:\.o)*\(?|\()"
 _COMPARED_AFTER: Final = re.compile(rf"(?:\|\|{_OPERAND})*n?[c=]")
 _COMPARED_BEFORE: Final = re.compile(rf"[c=]n?(?:{_OPERAND}\|\|)*o?$")
 _NEARBY_TOKENS: Final = 200
-_FOUND: Final = "a text with NUL in the result"
+_NUL_MESSAGE: Final = "a text with NUL in the result"
 
 
 def may_yield(tokens: Sequence[Token]) -> bool:
-    """Return whether the statement spells a text with NUL that it may store or return."""
+    """Return whether the statement constructs text containing NUL that it may store or return."""
     return any(
-        token.is_word("CHAR", "UNISTR", "X") and _spells_nul(tokens, position) and not _is_consumed(tokens, position)
+        token.is_word("CHAR", "UNISTR", "X")
+        and _constructs_nul(tokens, position)
+        and not _is_consumed(tokens, position)
         for position, token in enumerate(tokens)
     )
 
@@ -49,10 +52,10 @@ def refusal() -> errors.Refused:
 
 
 def guarded(sql: str, count: int) -> str:
-    """Return a query with the rows of `sql`, which has `count` columns. It fails at a text with NUL."""
+    """Wrap `sql`, which has `count` columns, in a query that fails if any text value contains NUL."""
     columns = [f"c{n}" for n in range(count)]
     # Outside a trigger, SQL cannot raise an error. But the error of an invalid JSON path quotes the path.
-    failure = f"json_extract('0', '{_FOUND}')"
+    failure = f"json_extract('0', '{_NUL_MESSAGE}')"
     values = [
         f"CASE WHEN typeof({c}) = 'text' AND instr({c}, char(0)) THEN {failure} ELSE {c} END AS {c}" for c in columns
     ]
@@ -65,31 +68,41 @@ def guarded(sql: str, count: int) -> str:
 
 def explain(error: errors.DbAccessorError) -> errors.DbAccessorError:
     """Return the refusal if a `guarded` query has found NUL. Return any other error unchanged."""
-    return refusal() if _FOUND in str(error) else error
+    return refusal() if _NUL_MESSAGE in str(error) else error
 
 
 def finder(table: str, columns: Sequence[str]) -> str:
-    """Return a query for the position of a column that has a text with NUL. It yields no row if there is none."""
-    found = (f"WHEN typeof({c}) = 'text' AND instr({c}, char(0)) THEN {n}" for n, c in enumerate(map(quoted, columns)))
-    return f"SELECT n FROM (SELECT CASE {' '.join(found)} END AS n FROM {quoted(table)}) WHERE n NOT NULL LIMIT 1"
+    """Return a query for the position of a column that contains text with NUL. It returns no row if there is none."""
+    cases = (f"WHEN typeof({c}) = 'text' AND instr({c}, char(0)) THEN {n}" for n, c in enumerate(map(quoted, columns)))
+    return f"SELECT n FROM (SELECT CASE {' '.join(cases)} END AS n FROM {quoted(table)}) WHERE n NOT NULL LIMIT 1"
 
 
-def _spells_nul(tokens: Sequence[Token], at: int) -> bool:
+def _constructs_nul(tokens: Sequence[Token], position: int) -> bool:
     """Return whether char() or unistr() makes a NUL here, or CAST or || turns a blob with a zero byte into text."""
-    words = [token.text if token.kind != "quoted" else "" for token in tokens[max(at - 2, 0) : at + 5]]
-    words = [""] * (2 - min(at, 2)) + words + [""] * 4
-    if tokens[at].text == "X":
-        is_blob = at + 1 < len(tokens) and tokens[at + 1].kind == "quoted" and tokens[at + 1].start == tokens[at].end
+    words = [token.text if token.kind != "quoted" else "" for token in tokens[max(position - 2, 0) : position + 5]]
+    words = [""] * (2 - min(position, 2)) + words + [""] * 4
+    if tokens[position].text == "X":
+        is_blob = (
+            position + 1 < len(tokens)
+            and tokens[position + 1].kind == "quoted"
+            and tokens[position + 1].start == tokens[position].end
+        )
         is_cast = words[:2] == ["CAST", "("] and words[4] == "AS" and re.search("CHAR|CLOB|TEXT", words[5])
-        return bool(is_blob and _ZERO_BYTE.match(tokens[at + 1].text) and (is_cast or "|" in (words[1], words[4])))
+        return bool(
+            is_blob and _ZERO_BYTE.match(tokens[position + 1].text) and (is_cast or "|" in (words[1], words[4]))
+        )
     if words[3] != "(":
         return False
-    arguments = _arguments(tokens, at + 1)
-    if tokens[at].text == "UNISTR":
+    arguments = _arguments(tokens, position + 1)
+    if tokens[position].text == "UNISTR":
         return any(token.kind == "quoted" and _ZERO_ESCAPE.match(token.text) for token in arguments[0])
     # CHAR(0) can also be the type of a column or of a CAST. Then it follows a name, or AS.
-    is_type = at > 0 and tokens[at - 1].kind in ("word", "quoted") and (words[1] == "AS" or words[1] not in _VALUES)
-    return not is_type and any(len(each) == 1 and _ZERO.fullmatch(each[0].text) for each in arguments)
+    is_type = (
+        position > 0
+        and tokens[position - 1].kind in ("word", "quoted")
+        and (words[1] == "AS" or words[1] not in _VALUES)
+    )
+    return not is_type and any(len(argument) == 1 and _ZERO.fullmatch(argument[0].text) for argument in arguments)
 
 
 def _arguments(tokens: Sequence[Token], opening: int) -> list[list[Token]]:
@@ -136,21 +149,21 @@ def _is_consumed(tokens: Sequence[Token], at: int) -> bool:
 def _is_compared(tokens: Sequence[Token], at: int) -> bool:
     """Return whether the parentheses or the literal at this position are in a comparison, perhaps joined by ||."""
     depth = tokens[at - 1].depth
-    after = "".join(_sign_of(token, depth) for token in tokens[at + 1 : at + _NEARBY_TOKENS])
+    after = "".join(_token_symbol(token, depth) for token in tokens[at + 1 : at + _NEARBY_TOKENS])
     if _COMPARED_AFTER.match(after):
         return True
-    before = "".join(_sign_of(token, depth) for token in tokens[max(at - _NEARBY_TOKENS, 0) : at])
+    before = "".join(_token_symbol(token, depth) for token in tokens[max(at - _NEARBY_TOKENS, 0) : at])
     before = re.sub("-cc?", "||", before)  # JSON's -> and ->> compare nothing.
-    found = _COMPARED_BEFORE.search(before)
-    if found is None or not found[0].startswith("="):
-        return found is not None
+    match = _COMPARED_BEFORE.search(before)
+    if match is None or not match[0].startswith("="):
+        return match is not None
     # After SET, an equals sign may be an assignment.
-    is_operator = re.search(r"(?:c|=|=o)$", before[: found.start()]) is not None
+    is_operator = re.search(r"(?:c|=|=o)$", before[: match.start()]) is not None
     return is_operator or not any(token.is_word("SET") and token.depth == depth for token in tokens[:at])
 
 
-def _sign_of(token: Token, depth: int) -> str:
-    """Return one letter for a token at this depth. Parentheses with all their content give one "("."""
+def _token_symbol(token: Token, depth: int) -> str:
+    """Return the pattern letter for a token at this depth. A whole parenthesized group becomes a single "("."""
     is_sign = token.kind == "other"
     if token.depth > depth:
         return "(" if is_sign and token.text == "(" and token.depth == depth + 1 else ""

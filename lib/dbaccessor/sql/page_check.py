@@ -1,8 +1,8 @@
-"""Checks the pages of a SQLite database, whatever its schema and rows say. Nodes and backups use the same check.
+"""Checks the page structure of a SQLite database, regardless of its schema and rows. Used by nodes and backups.
 
-`PRAGMA quick_check` also evaluates constraints and generated columns. So a sound database fails it, for example when a
-CHECK has turned false with time, or needs a function that this process lacks. SQLite has no switch for that. We
-therefore run the pragma on a schema that only names each b-tree, in a transaction that is never committed.
+`PRAGMA quick_check` also evaluates constraints and generated columns. An intact database can therefore fail it, for
+example when a CHECK has become false over time, or needs a function that this process lacks. SQLite has no switch for
+that. We therefore run the pragma on a schema that only names each b-tree, in a transaction that is never committed.
 
 The check finds a broken b-tree, free list or record header, and a page that is used twice or never. Only a checksum
 finds a changed value: snapshots, log entries and backups each have one.
@@ -32,9 +32,9 @@ SELECT iif(is_table, 'table', 'index'), name, iif(is_table, name, '{parent}'), r
 
 
 def damage(run: Callable[[str], str | None]) -> str | None:
-    """Return what is wrong with the pages, None if nothing is. Raises what `run` raises.
+    """Return what is wrong with the pages, or None. Exceptions from `run` propagate.
 
-    `run` runs one statement, and returns its first value. Close its connection afterwards, which rolls back.
+    `run` runs one statement and returns its first value. Close its connection afterwards to roll back.
     """
     parent = f"parent_{secrets.token_hex(8)}"
     for sql in (
@@ -48,6 +48,6 @@ def damage(run: Callable[[str], str | None]) -> str | None:
         "PRAGMA writable_schema = RESET",
         "PRAGMA quick_check(1)",
     ):
-        if (found := run(sql)) not in (None, "ok"):
-            return str(found).removeprefix("*** in database main ***\n").splitlines()[0]
+        if (problem := run(sql)) not in (None, "ok"):
+            return str(problem).removeprefix("*** in database main ***\n").splitlines()[0]
     return None

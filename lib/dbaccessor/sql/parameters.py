@@ -1,6 +1,7 @@
-"""Turns the values that a caller gives for a statement into the list that a node binds by position.
+"""Converts a caller's parameters to the list of values that a node binds by position.
 
-libdqlite knows no names, ignores surplus values, reads missing ones as NULL, and cuts text at NUL.
+libdqlite does not support named parameters, ignores surplus values, binds missing ones as NULL, and truncates text at
+NUL.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ def find(tokens: Iterable[Token]) -> tuple[str | None, ...]:
 
 def bind(names: Sequence[str | None], params: Parameters) -> tuple[Value, ...]:
     """Return the values for the parameters that `find` has returned. Raises Refused."""
-    if type(params) is tuple and len(params) == len(names) and not any(names):  # The usual case first.
+    if type(params) is tuple and len(params) == len(names) and not any(names):  # Fast path for the common case.
         return tuple(map(_convert, params, itertools.count(1)))
     if isinstance(params, Mapping):
         return tuple(_convert(_look_up(params, name), name) for name in names)
@@ -76,7 +77,7 @@ def _look_up(params: Mapping[str, Argument], name: str | None) -> Argument:
         raise errors.Refused(f"no value was supplied for parameter {name}") from None
 
 
-def _convert(value: Argument, place: object) -> Value:
+def _convert(value: Argument, label: object) -> Value:
     if type(value) is int and _MIN_INTEGER <= value <= _MAX_INTEGER:
         return value
     if isinstance(value, datetime.date | datetime.time):
@@ -86,12 +87,12 @@ def _convert(value: Argument, place: object) -> Value:
     if not isinstance(value, Value):
         value = sqlite3.adapt(value, sqlite3.PrepareProtocol, value)
     if problem := value_problem(value):
-        raise errors.Refused(f"value {place}: {problem}")
+        raise errors.Refused(f"value {label}: {problem}")
     return cast(Value, value)
 
 
 def value_problem(value: object) -> str | None:
-    """Return why this value cannot be stored, None if it can."""
+    """Return why this value cannot be stored, or None if it can."""
     match value:
         case None | bytes():
             return None

@@ -1,4 +1,4 @@
-"""The rows of a result, by position and by name."""
+"""Result rows whose values can be accessed by position or by column name."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final, SupportsIndex
 
-_ROWS_AT_ONCE: Final = 500
-# The key that marks the attributes of several rows.
+_BATCH_ROWS: Final = 500
+# This key marks an attribute dict that several rows share.
 _SHARED: Final = "_has_shared_attributes"
 
 
@@ -19,7 +19,7 @@ class _WithAttributes(tuple[Any, ...]):
     """A tuple with Python's own `__dict__`, which `Row` hides."""
 
 
-_STORED: Final = vars(_WithAttributes)["__dict__"]
+_INSTANCE_DICT: Final = vars(_WithAttributes)["__dict__"]
 
 
 class Row(_WithAttributes):
@@ -30,12 +30,12 @@ class Row(_WithAttributes):
 
     __module__ = "dbaccessor"  # Pickles store this path, which programs of earlier releases can import too.
     _columns: tuple[str, ...]
-    _set_attribute = object.__setattr__  # Unlike our `__setattr__`, this is no call of Python.
+    _set_attribute = object.__setattr__  # Unlike our `__setattr__`, this runs no Python code.
 
     @classmethod
     def of(cls, columns: tuple[str, ...], values: tuple[Any, ...]) -> Row:
         row = cls(values)
-        _STORED.__set__(row, {"_columns": columns})
+        _INSTANCE_DICT.__set__(row, {"_columns": columns})
         return row
 
     def __getitem__(self, key: SupportsIndex | slice | str) -> Any:
@@ -44,8 +44,8 @@ class Row(_WithAttributes):
     def keys(self) -> tuple[str, ...]:
         return self._columns
 
-    # A dict of attributes for each row would double the time of a large result. So the rows of `all_named` share one,
-    # and a row gets its own before a program can see or change it.
+    # An attribute dict per row would double the time to build a large result. The rows from `all_named` therefore share
+    # one, and a row gets its own copy before a program can see or change it.
 
     @property
     def __dict__(self) -> dict[str, Any]:
@@ -53,7 +53,7 @@ class Row(_WithAttributes):
 
     @__dict__.setter
     def __dict__(self, attributes: dict[str, Any]) -> None:
-        _STORED.__set__(self, attributes)
+        _INSTANCE_DICT.__set__(self, attributes)
 
     def __setattr__(self, name: str, value: object) -> None:
         self._own_attributes()
@@ -68,10 +68,10 @@ class Row(_WithAttributes):
         return super().__getstate__()
 
     def _own_attributes(self) -> dict[str, Any]:
-        attributes: dict[str, Any] = _STORED.__get__(self)
+        attributes: dict[str, Any] = _INSTANCE_DICT.__get__(self)
         if _SHARED in attributes:
             attributes = {"_columns": self._columns}
-            _STORED.__set__(self, attributes)
+            _INSTANCE_DICT.__set__(self, attributes)
         return attributes
 
     def _position(self, name: str) -> int:
@@ -86,22 +86,23 @@ class Row(_WithAttributes):
 def named(columns: tuple[str, ...]) -> Callable[[tuple[Any, ...]], Row]:
     """Return a function that makes rows with these columns.
 
-    A subclass for each result would be faster, but serializers such as PyYAML go by a row's exact type.
+    A subclass for each result would be faster, but serializers such as PyYAML dispatch on a row's exact type.
     """
     return functools.partial(Row.of, columns)
 
 
 def each_named(columns: tuple[str, ...], values: Iterable[tuple[Any, ...]]) -> Iterator[Row]:
-    """Return an iterator of rows with these columns, which takes no values in advance, and calls no Python."""
+    """Return a lazy iterator of rows with these columns, without a Python call per row."""
     set_columns = operator.methodcaller("_set_attribute", "_columns", columns)
     return itertools.filterfalse(set_columns, map(Row, values))  # Each row passes, because the call returns None.
 
 
 def all_named(columns: tuple[str, ...], values: Iterable[tuple[Any, ...]]) -> list[Row]:
-    """Return rows with these columns, without a call of Python for each."""
+    """Return a list of rows with these columns, without a Python call per row."""
     rows = list(map(Row, values))
     attributes = itertools.repeat({"_columns": columns, _SHARED: True})
-    collections.deque(map(_STORED.__set__, rows, attributes), maxlen=0)  # This runs the calls, and keeps nothing.
+    # Exhausts the iterator without storing anything.
+    collections.deque(map(_INSTANCE_DICT.__set__, rows, attributes), maxlen=0)
     return rows
 
 
@@ -114,9 +115,9 @@ class Rows:
 
     def __iter__(self) -> Iterator[Row]:
         rows = self.rows
-        if len(rows) <= _ROWS_AT_ONCE:
+        if len(rows) <= _BATCH_ROWS:
             return iter(all_named(self.columns, rows))
-        parts = (rows[start : start + _ROWS_AT_ONCE] for start in range(0, len(rows), _ROWS_AT_ONCE))
+        parts = (rows[start : start + _BATCH_ROWS] for start in range(0, len(rows), _BATCH_ROWS))
         return itertools.chain.from_iterable(all_named(self.columns, part) for part in parts)
 
     def __len__(self) -> int:

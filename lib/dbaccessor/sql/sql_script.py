@@ -19,7 +19,7 @@ def statements(lines: Iterable[str], max_characters: int) -> Iterator[str]:
 
 
 def numbered(lines: Iterable[str], max_characters: int) -> Iterator[tuple[int, str]]:
-    """Do what `statements` does, and yield each with the number of its first line."""
+    """Like `statements`, but yield each statement with the number of its first line."""
     splitter = Splitter(max_characters)
     for line in lines:
         for text in splitter.feed(line):
@@ -29,17 +29,17 @@ def numbered(lines: Iterable[str], max_characters: int) -> Iterator[tuple[int, s
 
 
 class Splitter:
-    """Keeps the incomplete statement between two lines. Comments between statements are dropped."""
+    """Splits lines into statements, buffering an incomplete one. Comments between statements are dropped."""
 
     def __init__(self, max_characters: int) -> None:
         self.first_line = 0
-        """Where the statement begins that is pending, or was just yielded."""
+        """The line on which the pending statement, or the one just yielded, begins."""
         self._line = 0
         self._max_characters = max_characters
         self._end = StatementEnd()
         self._parts: list[str] = []
         self._length = 0
-        self._closing = ""  # What ends the quote or comment that is open.
+        self._closing = ""  # The delimiter that closes the open quote or comment.
 
     @property
     def pending(self) -> str:
@@ -59,7 +59,7 @@ class Splitter:
                 start = token.start()
                 self.first_line = self._line
             if self._end.is_reached_by(token[0]) and was_pending:
-                self._keep(line[start : token.end()])
+                self._append(line[start : token.end()])
                 text = self.pending
                 self._parts = []
                 self._length = 0
@@ -67,7 +67,7 @@ class Splitter:
         if self._end.is_pending:
             # Within quotes, a CR is data. Elsewhere it ends a line, and so must end a comment.
             is_data = self._closing or not line.endswith(("\r", "\r\n"))
-            self._keep(line[start:] if is_data else line[start:].rstrip("\r\n") + "\n")
+            self._append(line[start:] if is_data else line[start:].rstrip("\r\n") + "\n")
 
     def _tokens(self, line: str) -> Iterator[re.Match[str]]:
         position = 0
@@ -81,7 +81,7 @@ class Splitter:
             if not token[0].startswith(("--", "/*")):
                 yield token
 
-    def _keep(self, text: str) -> None:
+    def _append(self, text: str) -> None:
         self._parts.append(text)
         self._length += len(text)
         if self._length > self._max_characters:

@@ -1,6 +1,6 @@
-"""Checks every SQL statement and database name before it is sent, because some would end the node's process.
+"""Checks every SQL statement and database name before it is sent, because some would crash the node.
 
-docs/reference/database.md lists what is refused, and docs/contribute/workarounds.md says why.
+docs/reference/database.md lists what is refused, and docs/contribute/workarounds.md explains why.
 
 An INSERT with RETURNING in an Exec request fails, and the node then aborts at the next write (`vfsMainFileShmLock`) or
 at the disconnect (`vfsMainFileClose`). SQLite runs `PRAGMA delete_database` while it compiles it, even with EXPLAIN.
@@ -23,19 +23,19 @@ from dbaccessor.sql.tokens import Token, split, split_script, target
 from dbaccessor.sql.values import Value
 from dbaccessor.sql.wide_rows import Width
 
-# The allowed database names. "" and ":memory:" would end the node's process; "X-wal" and "X-journal" would open X.
+# The allowed database names. "" and ":memory:" would crash the node; "X-wal" and "X-journal" would open X.
 _DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9._-]{0,127}", re.IGNORECASE)
 MAX_SQL_BYTES = 1_000_000  # The lowest SQLITE_MAX_SQL_LENGTH that SQLite has had as its default.
 # SQLite compiles a chain of common table expressions by recursion, without a limit, and overflows the node's stack.
 MAX_COMMON_TABLES: Final = 2000
-# Their subqueries deepen that recursion, whose time grows with the square. This bounds the sum of their depths.
+# Their subqueries deepen that recursion, which takes quadratic time. This limits the sum of their depths.
 MAX_SUBQUERY_LEVELS: Final = 4000
 # FTS5 evaluates a chain of NOT by recursion. SQLite 3.40 has no limit for it, and overflows the node's stack.
 MAX_NEGATIONS: Final = 50_000
 _NEGATION: Final = re.compile(r"\bNOT\b")
 DATE_FUNCTIONS: Final = frozenset({"DATE", "TIME", "DATETIME", "JULIANDAY", "UNIXEPOCH", "STRFTIME"})
 NO_VACUUM: Final = "VACUUM is not possible: it would replicate the whole database at once. Free pages are used again"
-# Programs repeat their statements, and each layer reads one again. The cache of longer ones is bounded by size.
+# Programs repeat their statements, and each layer parses them again. Longer statements use a cache bounded by size.
 MAX_SHORT_CHARACTERS: Final = 2000
 _MAX_LONG_CHARACTERS: Final = 2 << 20
 
@@ -51,7 +51,7 @@ class Kind(enum.Enum):
 
 @dataclass(frozen=True)
 class Statement:
-    """A checked statement, with what its text tells about it."""
+    """A checked statement, with the properties that can be derived from its text."""
 
     verb: str
     kind: Kind
@@ -65,7 +65,7 @@ class Statement:
     """True if the statement may create something that lasts as long as its connection."""
     width: Width = field(kw_only=True)
     searches: bool = field(kw_only=True)
-    """True if the statement has MATCH, so that any of its texts may be a full-text query."""
+    """True if the statement uses MATCH, so that any of its strings may be a full-text query."""
     uses_schema: bool = field(kw_only=True)
     may_yield_nul: bool = field(kw_only=True)
     """True for a query that must run as `nul_text.guarded`."""
@@ -78,7 +78,7 @@ class Statement:
     @property
     def counts_rows(self) -> bool:
         """Return whether the node counts the rows that this statement changes. If not, it reports a stale count."""
-        return self.verb in _COUNTED
+        return self.verb in _COUNTED_VERBS
 
     @functools.cached_property
     def changes_setting(self) -> bool:
@@ -111,7 +111,7 @@ class Statement:
 
     @functools.cached_property
     def embeddable(self) -> bool:
-        """Return whether this changes rows, yields none, and can stand between other statements in one request."""
+        """Return whether this changes rows, returns none, and can share a request with other statements."""
         return self.counts_rows and not self.returning and not re.search(r";|--|/\*", self.sql)
 
     def bind(self, params: Parameters) -> tuple[Value, ...]:
@@ -125,7 +125,7 @@ class Statement:
             _check_negations((self.sql, *values))
 
     def as_given(self, values: Sequence[Value]) -> Parameters:
-        """Return the result of `bind` in a form that `bind` takes again."""
+        """Convert the result of `bind` back to a form that `bind` accepts."""
         if not any(self.parameters):
             return values
         return {name[1:]: value for name, value in zip(self.parameters, values, strict=False) if name}
@@ -138,22 +138,22 @@ _KINDS: Final = {
     **dict.fromkeys(("SAVEPOINT", "RELEASE"), Kind.SAVEPOINT),
     **dict.fromkeys(("BEGIN", "COMMIT", "END", "ROLLBACK"), Kind.CONTROL),
 }
-_COUNTED = frozenset({"INSERT", "REPLACE", "UPDATE", "DELETE"})
-# These pragmas affect only the present transaction or connection.
+_COUNTED_VERBS = frozenset({"INSERT", "REPLACE", "UPDATE", "DELETE"})
+# These pragmas affect only the current transaction or connection.
 _SETTINGS: Final = ("DEFER_FOREIGN_KEYS", "SECURE_DELETE")
 # The only pragmas that are accepted. Other pragmas can change how a node stores data or takes locks. A pragma of the
 # first set may have a value or the name of a table, a pragma of the second set may not.
-_PRAGMAS_OF_A_NAME = frozenset(
+_PRAGMAS_WITH_ARGUMENT = frozenset(
     {"FOREIGN_KEY_CHECK", "FOREIGN_KEY_LIST", "INDEX_INFO", "INDEX_LIST", "INDEX_XINFO", "INTEGRITY_CHECK"}
     | {"QUICK_CHECK", "TABLE_INFO", "TABLE_LIST", "TABLE_XINFO"}
     | set(_SETTINGS)
 )
-_PRAGMAS_ALONE = frozenset(
+_PRAGMAS_WITHOUT_ARGUMENT = frozenset(
     {"APPLICATION_ID", "COMPILE_OPTIONS", "DATABASE_LIST", "ENCODING", "FOREIGN_KEYS", "FREELIST_COUNT"}
     | {"PAGE_COUNT", "PAGE_SIZE", "SCHEMA_VERSION", "USER_VERSION"}
 )
 # Pragmas that list what SQLite supports.
-_LISTS = frozenset({"COLLATION_LIST", "FUNCTION_LIST", "MODULE_LIST", "PRAGMA_LIST"})
+_LIST_PRAGMAS = frozenset({"COLLATION_LIST", "FUNCTION_LIST", "MODULE_LIST", "PRAGMA_LIST"})
 # These last as long as the connection, which is therefore closed after the transaction. SQLite limits the depth of
 # triggers, and undoes an ALTER TABLE after which it cannot read the schema.
 _LASTING_PRAGMAS: Final = ("LEGACY_ALTER_TABLE", "RECURSIVE_TRIGGERS")
@@ -186,7 +186,7 @@ _OWN_FUNCTIONS: Final = (
     *(GRANT_FUNCTION, WATCH_FUNCTION, EXPECT_FUNCTION, TIME_FUNCTION),
 )
 # FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
-_FUNCTIONS: Final = frozenset(map(str.upper, ("optimize", "fts3_tokenizer", *_OWN_FUNCTIONS)))
+_FORBIDDEN_FUNCTIONS: Final = frozenset(map(str.upper, ("optimize", "fts3_tokenizer", *_OWN_FUNCTIONS)))
 _AFTER_WITH = frozenset({"SELECT", "VALUES", "INSERT", "REPLACE", "UPDATE", "DELETE"})
 
 
@@ -200,7 +200,7 @@ def read(sql: str) -> Statement:
 
 
 def check(sql: str, params: Parameters = ()) -> Statement:
-    """Do what `read` does, and check the values too."""
+    """Like `read`, but also check the parameters."""
     statement = read(sql)
     statement.bind(params)
     return statement
@@ -267,15 +267,15 @@ def _read(sql: str) -> Statement:
         raise nul_text.refusal()
     internal_tables.check_statement(sql, tokens)
     _check_common_tables(tokens)
-    returning = verb in _COUNTED and any(word.text == "RETURNING" for word in words)
-    updates = any(a.text == "DO" and b.text == "UPDATE" for a, b in itertools.pairwise(words))
+    returning = verb in _COUNTED_VERBS and any(word.text == "RETURNING" for word in words)
+    has_do_update = any(a.text == "DO" and b.text == "UPDATE" for a, b in itertools.pairwise(words))
     has_columns = returning or verb in ("SELECT", "VALUES")
     return Statement(
         verb,
         kind,
         column_types.rewrite(sql, tokens) if verb in ("CREATE", "ALTER") else sql,
         parameters=parameters.find(tokens),
-        inserts=verb in ("INSERT", "REPLACE") and not updates,
+        inserts=verb in ("INSERT", "REPLACE") and not has_do_update,
         returning=returning,
         temporary=_is_temporary(verb, tokens),
         width=wide_rows.estimate(sql, "RETURNING" if returning else verb, tokens) if has_columns else Width.FITS,
@@ -288,20 +288,20 @@ def _read(sql: str) -> Statement:
 
 
 _read_short = functools.lru_cache(maxsize=256)(_read)
-_long: dict[str, Statement] = {}
+_long_cache: dict[str, Statement] = {}
 
 
 def _read_long(sql: str) -> Statement:
-    # Without a lock, which a fork could leave locked. Each call on the dictionary is atomic.
-    if (statement := _long.get(sql)) is None:
-        statement = _long[sql] = _read(sql)
-        kept = list(_long)
-        surplus = sum(map(len, kept)) - _MAX_LONG_CHARACTERS
-        for oldest in kept:
+    # There is no lock, because a fork could leave it locked. Each dict operation is atomic.
+    if (statement := _long_cache.get(sql)) is None:
+        statement = _long_cache[sql] = _read(sql)
+        cached_sql = list(_long_cache)
+        surplus = sum(map(len, cached_sql)) - _MAX_LONG_CHARACTERS
+        for oldest in cached_sql:
             if surplus <= 0:
                 break
             surplus -= len(oldest)
-            _long.pop(oldest, None)
+            _long_cache.pop(oldest, None)
     return statement
 
 
@@ -326,7 +326,7 @@ def _is_temporary(verb: str, tokens: Sequence[Token]) -> bool:
 def _check_pragma(tokens: Sequence[Token]) -> Kind:
     rest = tokens[3:] if len(tokens) > 2 and (tokens[2].kind, tokens[2].text) == ("other", ".") else tokens[1:]
     name = rest[0].text if rest and rest[0].kind == "word" else "without a plain name"
-    if name in _PRAGMAS_OF_A_NAME or (name in _PRAGMAS_ALONE | _LISTS and len(rest) == 1):
+    if name in _PRAGMAS_WITH_ARGUMENT or (name in _PRAGMAS_WITHOUT_ARGUMENT | _LIST_PRAGMAS and len(rest) == 1):
         return Kind.READ
     if name in _PRAGMAS_THAT_WRITE and len(rest) > 1:
         return Kind.WRITE
@@ -338,7 +338,7 @@ def _check_hidden_writes(tokens: Sequence[Token]) -> None:
     for at, (token, after) in enumerate(itertools.zip_longest(tokens, tokens[1:])):
         if token.kind not in ("word", "quoted"):
             continue
-        is_call = token.text.upper() in _FUNCTIONS and after is not None and after.text == "("
+        is_call = token.text.upper() in _FORBIDDEN_FUNCTIONS and after is not None and after.text == "("
         if _PRAGMA_TABLE.fullmatch(token.text) or (is_call and not _is_table_name(tokens, at)):
             raise errors.Refused(
                 f"{token.text.lower()} is not supported here; if it is only a string, pass it as a parameter"
@@ -346,7 +346,7 @@ def _check_hidden_writes(tokens: Sequence[Token]) -> None:
 
 
 def _is_table_name(tokens: Sequence[Token], at: int) -> bool:
-    """Return whether SQLite's grammar allows no call of a function at this position."""
+    """Return whether SQLite's grammar rules out a function call at this position."""
     before = tokens[at - 1]
     if before.is_word("ON"):
         is_index = tokens[0].is_word("CREATE") and tokens[1].is_word("INDEX", "UNIQUE")
@@ -367,7 +367,7 @@ def _check_negations(values: Sequence[Value]) -> None:
 
 
 def _check_common_tables(tokens: Sequence[Token]) -> None:
-    depths: list[int] = []  # For each common table expression, the parentheses around its deepest SELECT.
+    depths: list[int] = []  # The nesting depth of the deepest SELECT in each common table expression.
     for before, token in itertools.pairwise(tokens):
         if token.text == "(" and before.is_word("AS", "MATERIALIZED"):
             depths.append(0)

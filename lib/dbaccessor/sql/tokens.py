@@ -30,20 +30,21 @@ _TOKEN: Final = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _TRIGGER: Final = re.compile("(EXPLAIN )?CREATE (TEMP |TEMPORARY )?TRIGGER( |$)")
-# Several layers ask for the tokens of one statement. They take a hundred times its memory, so few long ones are kept.
+# Several layers tokenize the same statement. Tokens take a hundred times the memory of the text, so only a few long
+# statements are cached.
 _MAX_SHORT_CHARACTERS: Final = 2000
-_MAX_KEPT_CHARACTERS: Final = 100_000
+_MAX_CACHED_CHARACTERS: Final = 100_000
 # Programs look for the second sentence, which is sqlite3's.
 SEVERAL: Final = "several statements in one text. You can only execute one statement at a time, or a script"
 
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A word, name, literal or sign of a statement, with its place in the text."""
+    """A word, name, literal or operator, with its position in the statement."""
 
     kind: str
     text: str
-    """A word in ASCII is in capitals here, a quoted name is without its quotes, and any other token is unchanged."""
+    """The token's text. ASCII words are upper-cased, quoted tokens are unquoted, and all others are unchanged."""
     depth: int
     """How many parentheses are open around the token."""
     start: int
@@ -57,20 +58,20 @@ def split(sql: str) -> tuple[Token, ...]:
     """Return the tokens of the only statement in `sql`, without space, comments and semicolons."""
     if len(sql) <= _MAX_SHORT_CHARACTERS:
         return _split_short(sql)
-    return _split_long(sql) if len(sql) <= _MAX_KEPT_CHARACTERS else _split(sql)
+    return _split_long(sql) if len(sql) <= _MAX_CACHED_CHARACTERS else _split(sql)
 
 
 def _split(sql: str) -> tuple[Token, ...]:
     tokens: list[Token] = []
     depth = 0
-    ended = False
-    for match, ends in _scan(sql):
+    has_ended = False
+    for match, is_end in _scan(sql):
         kind = match.lastgroup or ""
         text = match[0]
         if kind == "end":
-            ended = ends
+            has_ended = is_end
             continue
-        if ended:
+        if has_ended:
             raise errors.Refused(SEVERAL)
         if kind == "open":
             raise errors.Refused(f"the statement ends inside {text[0]} quotes")
@@ -112,8 +113,8 @@ def split_script(text: str) -> Iterator[str]:
     """Yield the statements without their semicolons. A semicolon in quotes, a comment or a trigger does not end one."""
     start = 0
     is_empty = True
-    for match, ends in _scan(text):
-        if not ends:
+    for match, is_end in _scan(text):
+        if not is_end:
             is_empty = False
             continue
         if not is_empty:
@@ -147,13 +148,13 @@ class StatementEnd:
     def is_reached_by(self, token: str) -> bool:
         token = token[:16].upper() if token.isascii() else "?"  # Only keywords matter here.
         # A trigger's own statements end with semicolons too. Only "; END ;" ends the trigger.
-        ends = token == ";" and (self._last == (";", "END") or not _TRIGGER.match(" ".join(self._head)))
-        if ends:
+        is_end = token == ";" and (self._last == (";", "END") or not _TRIGGER.match(" ".join(self._head)))
+        if is_end:
             self._head.clear()
         elif len(self._head) < 4:
             self._head.append(token)
         self._last = self._last[1], token
-        return ends
+        return is_end
 
 
 def quoted(name: str) -> str:

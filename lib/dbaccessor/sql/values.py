@@ -1,7 +1,7 @@
 """Encodes and decodes SQLite's values for Dqlite's protocol: little-endian, and padded to words of 8 bytes.
 
-The functions named `…_at` return the value at an offset, and the offset behind it, or raise ProtocolError if the body
-is too short.
+The functions named `…_at` return the value at an offset, and the offset after it, or raise ProtocolError if the body is
+too short.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class ProtocolError(ValueError):
 
 
 class InvalidText(bytes):
-    """A text that is not UTF-8. SQLite accepts any bytes as text."""
+    """Text that is not valid UTF-8. SQLite accepts any bytes as text."""
 
 
 def encode_u64(value: int) -> bytes:
@@ -153,7 +153,7 @@ _READERS: Final[dict[int, _Reader[Value]]] = {
 # Most rows of a result have the same types.
 @functools.lru_cache(maxsize=256)
 def readers(codes: bytes, count: int) -> tuple[_Reader[Value], ...]:
-    """Return the function that reads each value of a row. `codes` has four bits for each. Raises ProtocolError."""
+    """Return a reader function for each value in a row. `codes` has four bits per value. Raises ProtocolError."""
     within(codes, (count + 1) // 2)
     try:
         return tuple(_READERS[codes[column // 2] >> column % 2 * 4 & 0xF] for column in range(count))

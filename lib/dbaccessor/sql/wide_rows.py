@@ -1,16 +1,16 @@
 """Keeps a result with many columns, or with long column names, from damaging the node.
 
-A connection's answer buffer begins as one page of memory. The node clears the header of a row before it makes room for
-it (`tuple_encoder__init`), and a row may begin in the page's last word. With more than 16 columns, the header is longer
-than a word, and the node overwrites its heap. The buffer never shrinks, and rows begin only in its first page. So
-before a connection's first wide result, the client asks for an answer that is larger than a page.
+A connection's response buffer begins as one page of memory. The node clears the header of a row before it makes room
+for it (`tuple_encoder__init`), and a row may begin in the page's last word. With more than 16 columns, the header is
+longer than a word, and the node overwrites its heap. The buffer never shrinks, and rows begin only in its first page.
+So before a connection's first wide result, the client requests a response that is larger than a page.
 
-Each part of a result begins with the names. If they fill its 4 KiB, the node repeats a part without rows for ever, and
-never releases the statement's locks. Only the node knows what `*` stands for. So before such a statement, the client
-asks the node for the names, through an SQL function that our members add.
+Each part of a result begins with the column names. If they fill its 4 KiB, the node repeats a part without rows
+forever, and never releases the statement's locks. Only the node knows what `*` stands for. So before such a statement,
+the client asks the node for the names, through an SQL function that our members add.
 
 Both requests see the same schema (`dbaccessor.dqlite.protocol.pipeline`). Only a group commit asks before its
-transaction, so a table that is widened in between escapes its check.
+transaction, so a table that is widened in between escapes the check.
 
 Versions: all
 Test: tests/functional/dbaccessor/dbapi/test_limits.py
@@ -46,7 +46,7 @@ _AFTER_COLUMNS: Final = ("FROM", "WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "
 
 
 class Width(enum.Enum):
-    """What a statement's text says about the number of its columns, and the length of their names."""
+    """What a statement's text reveals about the number of its columns and the length of their names."""
 
     FITS = "fits"
     MANY = "many"  # The names fit, but the rows need ENLARGE. The next two need it as well.
@@ -55,7 +55,7 @@ class Width(enum.Enum):
 
 
 def estimate(sql: str, keyword: str, tokens: Sequence[Token]) -> Width:
-    """Judge the result columns that follow `keyword`, which is SELECT, VALUES or RETURNING."""
+    """Estimate the width of the result columns that follow `keyword`, which is SELECT, VALUES or RETURNING."""
     names = []
     is_known = True
     for column in filter(None, _result_columns(keyword, tokens)):
@@ -80,7 +80,7 @@ def estimate(sql: str, keyword: str, tokens: Sequence[Token]) -> Width:
 def narrow(sql: str, described: bytes | None, *, is_query: bool) -> tuple[str, tuple[str, ...] | None]:
     """Return the statement to send. If its columns got short names, also return their real names. Raises Refused.
 
-    `described` is the node's answer to QUERY.
+    `described` is the node's response to QUERY.
     """
     names = decode(described)
     if _fit(names):
@@ -89,8 +89,8 @@ def narrow(sql: str, described: bytes | None, *, is_query: bool) -> tuple[str, t
         raise errors.Refused(f"the result has {len(names)} columns, but at most {MAX_COLUMNS} are supported")
     if not is_query:
         raise too_long()
-    short = ", ".join(f"c{n}" for n in range(len(names)))
-    return f"WITH wide_result({short}) AS ({sql[: split(sql)[-1].end]}) SELECT * FROM wide_result", names
+    short_names = ", ".join(f"c{n}" for n in range(len(names)))
+    return f"WITH wide_result({short_names}) AS ({sql[: split(sql)[-1].end]}) SELECT * FROM wide_result", names
 
 
 def decode(described: bytes | None) -> tuple[str, ...]:
@@ -113,8 +113,8 @@ def _result_columns(keyword: str, tokens: Sequence[Token]) -> list[list[Token]]:
     columns: list[list[Token]] = [[]]
     before = tokens[begin]
     for token in tokens[begin + 1 :]:
-        ends = token.depth == 0 and token.is_word(*_AFTER_COLUMNS) and not before.is_word("DISTINCT")
-        if token.depth < depth or ends:
+        is_end = token.depth == 0 and token.is_word(*_AFTER_COLUMNS) and not before.is_word("DISTINCT")
+        if token.depth < depth or is_end:
             break
         if token.text == "," and token.depth == depth and token.kind == "other":
             columns.append([])

@@ -1,4 +1,4 @@
-"""Our tables are known by their definitions, and their names are not given away."""
+"""Internal tables are recognized by their definitions, and their names are reserved."""
 
 import pytest
 

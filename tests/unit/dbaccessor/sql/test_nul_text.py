@@ -1,4 +1,4 @@
-"""Statements that spell a text with NUL."""
+"""Detecting statements that construct text containing NUL."""
 
 import sqlite3
 from contextlib import closing

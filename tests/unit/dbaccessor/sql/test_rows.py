@@ -77,7 +77,7 @@ def test_a_duplicate_of_a_row_has_its_names_and_its_attributes(duplicate):
     assert pickle.dumps(list(TWO)) == pickle.dumps([TWO[0], TWO[1]])
 
 
-def test_many_rows_need_no_call_of_python_for_each():
+def test_building_many_rows_needs_no_python_call_per_row():
     many = Rows(("n",), tuple((n,) for n in range(10_001)))
 
     with python_calls() as calls:

@@ -39,6 +39,6 @@ def test_long_input_is_split_in_linear_time(line):
     assert len(split(text)) == len(list(tokens.split_script(text)))
 
 
-def test_an_open_quote_ends_at_the_limit():
+def test_unclosed_quote_fails_at_the_length_limit():
     with pytest.raises(Unreadable, match="unclosed quote"):
         split("SELECT '" + "a\n" * 100, 50)

@@ -357,4 +357,4 @@ def test_long_statements_are_read_once_while_they_fit_into_the_cache():
     for number in range(3):
         statements.read(text(number, 900_000))
 
-    assert sum(map(len, statements._long)) <= statements._MAX_LONG_CHARACTERS
+    assert sum(map(len, statements._long_cache)) <= statements._MAX_LONG_CHARACTERS
