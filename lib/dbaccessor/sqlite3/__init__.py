@@ -1,6 +1,6 @@
-"""A stand-in for the standard module `sqlite3` that runs on a cluster. docs/how-to/sqlite3.md shows how to use it.
+"""A drop-in replacement for the standard `sqlite3` module that runs on a cluster. See docs/how-to/sqlite3.md.
 
-Every name that is not defined here is the standard module's own. So both share their exceptions, `Row`, adapters and
+Any name that is not defined here comes from the standard module, so the two share their exceptions, `Row`, adapters and
 converters.
 """
 

@@ -1,4 +1,4 @@
-"""`connect`, `Connection` and `Cursor` with the arguments of sqlite3."""
+"""Provides `connect`, `Connection` and `Cursor` with the same signatures as sqlite3's."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ _ANY_TABLE: Final = f"SELECT 1 FROM sqlite_schema WHERE name NOT IN ({internal_t
 _CLUSTER_ARGUMENTS: Final = frozenset({"directory", "address", "members", "tls"})
 
 
-class _AlsoStandard(type):
-    """Lets `isinstance` accept sqlite3's own objects too, because `connect` returns those for ":memory:"."""
+class _AcceptsStandardType(type):
+    """A metaclass that makes `isinstance` accept sqlite3's own objects too, which `connect` returns for ":memory:"."""
 
     def __instancecheck__(cls, instance: object) -> bool:
         if cls.__module__ == __name__:
@@ -30,11 +30,11 @@ class _AlsoStandard(type):
         return super().__instancecheck__(instance)
 
 
-class Cursor(stand_in.Cursor, metaclass=_AlsoStandard):
+class Cursor(stand_in.Cursor, metaclass=_AcceptsStandardType):
     """The base class for a program's own cursors."""
 
 
-class Connection(stand_in.Connection, metaclass=_AlsoStandard):
+class Connection(stand_in.Connection, metaclass=_AcceptsStandardType):
     """A connection to a replicated database. It takes the arguments of `connect`."""
 
     def __init__(
@@ -55,7 +55,7 @@ class Connection(stand_in.Connection, metaclass=_AlsoStandard):
             stand_in.Connection.__init__(self, session, **options)
             return self
 
-        target = _target(database, cluster)
+        target = _resolve_target(database, cluster)
         target.local.note_opening()
         arguments = target.arguments | cluster
         target.check_imported(lambda: connecting.connect(**arguments, like_sqlite3=True))
@@ -105,7 +105,7 @@ def connect(database: files.FileName = connecting.DEFAULT_DATABASE, *arguments: 
     return connection
 
 
-def _target(database: files.FileName, cluster: dict[str, Any]) -> files.Target:
+def _resolve_target(database: files.FileName, cluster: dict[str, Any]) -> files.Target:
     name = os.fsdecode(database)
     if not _CLUSTER_ARGUMENTS & cluster.keys():
         if target := files.find(database):

@@ -1,4 +1,4 @@
-"""The files that `redirect` has sent to a cluster, and how to recognize them in an argument of `sqlite3.connect`."""
+"""Tracks the files that `redirect` has mapped to a cluster, and recognizes them in `sqlite3.connect` arguments."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ class Name(NamedTuple):
 
 @dataclass(eq=False)
 class Target:
-    """The replicated database that stands in for a file."""
+    """The replicated database that replaces a file."""
 
     path: Path
     arguments: dict[str, Any]
     """The arguments of `dbaccessor.connect`."""
     local: RedirectedPath
-    """It does nothing unless `redirect` has called its `begin`."""
+    """Inactive until `redirect` calls its `begin` method."""
     is_checked: bool = False
 
     def check_imported(self, connect: Callable[[], Any]) -> None:
@@ -60,7 +60,7 @@ redirected: list[Target] = []
 
 
 def parse(database: FileName) -> Name:
-    """Read a path or a URI. Most builds of SQLite take "file:" for a URI even without `uri=True`."""
+    """Parse a path or URI. Most SQLite builds treat "file:" as a URI even without `uri=True`."""
     text = os.fsdecode(database)
     options: dict[str, str] = {}
     if text.startswith("file:"):
@@ -84,7 +84,7 @@ def find(database: Any) -> Target | None:
 
 
 def is_same(one: Path, other: Path) -> bool:
-    """Return whether two paths lead to one file, which need not exist."""
+    """Return whether two paths refer to the same file, which need not exist."""
     with contextlib.suppress(OSError):
         return one.samefile(other)
     return os.path.realpath(one) == os.path.realpath(other)
@@ -100,5 +100,6 @@ def _has_data(path: Path) -> bool:
 
 
 def lists_anything(connection: Any) -> bool:
+    """Return whether the database has any schema object, and close the connection."""
     with contextlib.closing(connection):
         return bool(connection.execute(_ANY_OBJECT).fetchall())

@@ -1,9 +1,10 @@
-"""The marker at a redirected path: the program sees that its database exists, and SQLite itself cannot use the path.
+"""Manages the marker file at a redirected path, which shows the program that its database exists.
 
-A marker is a SQLite file with a broken schema. SQLite's error quotes the name of the broken table, which says why.
+A marker is a SQLite file with a broken schema, so SQLite itself cannot use the path. SQLite's error quotes the name of
+the broken table, which explains why.
 
-A program may create its tables only if the file is missing, so a new database has no marker before its first
-connection. Until then, a folder has the name of the write-ahead log, and makes SQLite fail.
+A program may only create its tables if the file is missing, so a new database has no marker until its first connection.
+Until then, a directory with the name of the write-ahead log makes SQLite fail.
 
 These functions never change a file that has other content. They raise OSError.
 """
@@ -57,7 +58,7 @@ def has_other_content(path: Path) -> bool:
 
 
 def is_blocked(path: Path) -> bool:
-    return size(_log_of(path) / _NOTE) is not None
+    return size(_wal_path(path) / _NOTE) is not None
 
 
 def place(path: Path) -> None:
@@ -75,17 +76,20 @@ def place(path: Path) -> None:
 def block(path: Path) -> None:
     """Leave the path without a file, but keep SQLite from creating a database there."""
     _clear_journals(path)
-    _log_of(path).mkdir(parents=True, exist_ok=True)
-    (_log_of(path) / _NOTE).write_text(_NOTE_TEXT)
+    _wal_path(path).mkdir(parents=True, exist_ok=True)
+    (_wal_path(path) / _NOTE).write_text(_NOTE_TEXT)
     if not has_other_content(path):  # SQLite leaves an empty file when it fails.
         path.unlink(missing_ok=True)
 
 
 class Hold:
-    """A shared lock on the marker, or on the folder that blocks the path. It keeps `remove` from doing anything."""
+    """A shared lock on the marker, or on the directory that blocks the path.
+
+    While it is held, `remove` does nothing.
+    """
 
     def __init__(self, path: Path) -> None:
-        descriptor = os.open(_guard_of(path), os.O_RDONLY)
+        descriptor = os.open(_guard_path(path), os.O_RDONLY)
         self.release = weakref.finalize(self, os.close, descriptor)
         self.release.atexit = False
         fcntl.flock(descriptor, fcntl.LOCK_SH)
@@ -99,7 +103,7 @@ def remove(path: Path, *, keeps_empty_file: bool) -> None:
     """Let SQLite use the path again, unless another process still redirects it."""
     if not is_guarded(path):
         return
-    descriptor = os.open(_guard_of(path), os.O_RDONLY)
+    descriptor = os.open(_guard_path(path), os.O_RDONLY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -116,37 +120,37 @@ def remove(path: Path, *, keeps_empty_file: bool) -> None:
 
 def unblock(path: Path) -> None:
     if is_blocked(path):
-        with contextlib.suppress(FileNotFoundError):  # Another process of the program does the same.
-            (_log_of(path) / _NOTE).unlink()
-            _log_of(path).rmdir()
+        with contextlib.suppress(FileNotFoundError):  # Another of the program's processes is doing the same.
+            (_wal_path(path) / _NOTE).unlink()
+            _wal_path(path).rmdir()
 
 
 def _clear_journals(path: Path) -> None:
-    """Put aside the journals of a database that was moved away. SQLite would take their pages for the marker's."""
+    """Move aside the journals of a database that was moved away. SQLite would otherwise apply them to the marker."""
     if has_other_content(path):
         return
-    for journal in (_log_of(path), path.with_name(f"{path.name}-journal")):
-        with contextlib.suppress(FileNotFoundError):  # Another process of the program does the same.
+    for journal in (_wal_path(path), path.with_name(f"{path.name}-journal")):
+        with contextlib.suppress(FileNotFoundError):  # Another of the program's processes is doing the same.
             if not journal.is_file():
                 continue
             if not journal.stat().st_size:
                 journal.unlink()
                 continue
-            kept = journal.rename(journal.with_name(f"{journal.name}.{time.time_ns()}"))
+            new_path = journal.rename(journal.with_name(f"{journal.name}.{time.time_ns()}"))
             log.warning(
                 "%s belongs to the database that used to be at %s and was renamed to %s: keep it with that database"
                 " file",
                 journal,
                 path,
-                kept,
+                new_path,
             )
 
 
-def _guard_of(path: Path) -> Path:
-    return path if is_marker(path) else _log_of(path)
+def _guard_path(path: Path) -> Path:
+    return path if is_marker(path) else _wal_path(path)
 
 
-def _log_of(path: Path) -> Path:
+def _wal_path(path: Path) -> Path:
     return path.with_name(f"{path.name}-wal")
 
 

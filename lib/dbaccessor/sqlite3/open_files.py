@@ -1,4 +1,4 @@
-"""Refuses a `redirect` that comes too late: a connection from before it would go on writing to the local file."""
+"""Rejects a `redirect` that comes too late, when an existing connection would keep writing to the local file."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ _FLOCK: Final = struct.Struct("hhqqi4x")
 def require_closed(path: Path) -> None:
     """Raise ProgrammingError if this process has a local database at the path open for writing.
 
-    An empty file may be open, as that of `tempfile.NamedTemporaryFile` is. The marker then makes a connection fail,
-    unless it holds a lock.
+    An empty file may be open, such as one from `tempfile.NamedTemporaryFile`. The marker then makes any connection to
+    it fail, unless that connection holds a lock.
     """
     if not _access_modes(path):
         return
@@ -42,9 +42,12 @@ def require_closed(path: Path) -> None:
 
 
 def _access_modes(path: Path) -> set[int]:
-    """Return the modes, such as O_RDWR, in which this process has a database open. An empty one must be locked."""
+    """Return the modes, such as O_RDWR, in which this process has the file open.
+
+    An empty file only counts if locked.
+    """
     try:
-        wanted = path.stat()
+        file_status = path.stat()
         descriptors = [int(entry.name) for entry in _DESCRIPTORS.iterdir()]
     except OSError:
         return set()
@@ -52,13 +55,13 @@ def _access_modes(path: Path) -> set[int]:
     modes = set()
     for descriptor in descriptors:
         with contextlib.suppress(OSError):  # It may be closed by now.
-            if os.path.samestat(os.fstat(descriptor), wanted) and (has_database or _is_locked_here(descriptor)):
+            if os.path.samestat(os.fstat(descriptor), file_status) and (has_database or _is_locked_here(descriptor)):
                 modes.add(fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE)
     return modes
 
 
 def _is_locked_here(descriptor: int) -> bool:
-    """Unlike F_GETLK, F_OFD_GETLK also sees the POSIX locks of this process."""
+    """Return whether this process has the file locked. Unlike F_GETLK, F_OFD_GETLK sees our own POSIX locks."""
     query = getattr(fcntl, "F_OFD_GETLK", 36)  # A Python that was built for an old glibc lacks the name.
     kind, *_, pid = _FLOCK.unpack(fcntl.fcntl(descriptor, query, _FLOCK.pack(fcntl.F_WRLCK, 0, 0, 0, 0)))
     return bool(kind != fcntl.F_UNLCK and pid == os.getpid())

@@ -1,4 +1,4 @@
-"""Keeps a redirected path from misleading its program, and warns of writes that go to the local file."""
+"""Keeps a redirected path consistent with its database, and warns about writes that go to the local file."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _IS_TABLE = "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ? COLLA
 
 
 class RedirectedPath:
-    """What one process knows about the path, from `begin` until `end`."""
+    """One process's view of a redirected path, from `begin` until `end`."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -30,24 +30,24 @@ class RedirectedPath:
         self._was_empty = marker.size(path) == 0 and not marker.is_blocked(path)
         self._has_existed = False
         self._has_warned_of_marker = False
-        # Whether the program has found no file although the database has tables, and has changed no row since.
+        # Whether the program saw no file even though the database has tables, and has not changed any row since.
         self._is_misled = False
         self._stamp = _stamp(path)
         self._has_own_file = marker.has_other_content(path)
         self._hold: marker.Hold | None = None
         self._pid = os.getpid()
-        # Forked children share this byte, because only the workers of a server may connect.
+        # Forked children share this byte, because in a server it may be only the workers that connect.
         self._was_opened: mmap.mmap | None = None
 
     def begin(self, has_tables: Callable[[], bool | None], member_since: float | None) -> None:
-        """Let the file exist if the database has tables. `has_tables` returns None if the cluster does not answer.
+        """Make the file exist if the database has tables. `has_tables` returns None if the cluster does not respond.
 
-        `member_since` is the time at which this machine's member was created, infinity for a new one, None without one.
+        `member_since` is when this machine's member was created: infinity for a new member, or None if there is none.
         """
         self._is_active = True
         self._was_opened = mmap.mmap(-1, 1)
         path = self._path
-        with self._changing():
+        with self._updating_marker():
             if marker.has_other_content(path):
                 marker.unblock(path)
                 if member_since is not None and path.stat().st_mtime > member_since:
@@ -57,7 +57,7 @@ class RedirectedPath:
             elif marker.is_marker(path):
                 # The user may have deleted the member's directory in order to start over, or its volume may be missing.
                 if member_since == math.inf and has_tables() is False:
-                    self._warn_of_new_start()
+                    self._warn_of_empty_start()
                     marker.block(path)
             elif has_tables():
                 marker.place(path)
@@ -87,7 +87,7 @@ class RedirectedPath:
             if not (creates or self._is_misled or marker.size(self._path) is not None):
                 return False
         self._replace_missing_file()
-        with self._changing():
+        with self._updating_marker():
             marker.place(self._path)
         self._has_existed |= marker.size(self._path) is not None
         return True
@@ -135,11 +135,11 @@ class RedirectedPath:
         if not self._has_own_file:
             log.warning("%s was deleted, but its database on the cluster still has its tables: drop them", self._path)
         self._has_own_file = False
-        with self._changing():
+        with self._updating_marker():
             marker.place(self._path)
         self._has_existed = marker.size(self._path) is not None
 
-    def _warn_of_new_start(self) -> None:
+    def _warn_of_empty_start(self) -> None:
         log.warning(
             "%s marks a database on a cluster, but the member's directory is new, so the program is starting with an"
             " empty database: if this is not intended, stop the program and check `directory` and its volume",
@@ -154,8 +154,11 @@ class RedirectedPath:
         )
 
     @contextlib.contextmanager
-    def _changing(self) -> Iterator[None]:
-        """Hold what guards the path after the block. In a read-only folder, SQLite cannot create a database either."""
+    def _updating_marker(self) -> Iterator[None]:
+        """Lock whatever guards the path once the block has changed it.
+
+        Errors are tolerated, because SQLite cannot create a database in a read-only directory either.
+        """
         try:
             yield
             if marker.is_guarded(self._path):

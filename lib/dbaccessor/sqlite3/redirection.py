@@ -1,4 +1,4 @@
-"""`redirect`, which moves a library that calls `sqlite3.connect` itself onto a cluster."""
+"""Implements `redirect`, which moves a library that calls `sqlite3.connect` itself onto a cluster."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ from dbaccessor.standalone.settings import Location, Members, Settings
 
 log = logging.getLogger(__name__)
 
-# How long `redirect` waits to learn whether a database has tables. A new cluster may lack its other members for longer.
-_ASK_SECONDS: Final = 5.0
-_MIN_ASK_SECONDS: Final = 0.5
+# How long `redirect` waits to learn whether a database has tables. A new cluster may take longer to find its members.
+_PROBE_SECONDS: Final = 5.0
+_MIN_PROBE_SECONDS: Final = 0.5
 # The arguments of `dbaccessor.connect` that describe neither the cluster nor something that the library chooses.
 _CONNECTION_OPTIONS: Final = frozenset(
     {"foreign_keys", "start_seconds", "wait_seconds", "statement_seconds", "idle_seconds", "stale_seconds"}
@@ -41,7 +41,7 @@ _CONNECTION_OPTIONS: Final = frozenset(
 )
 
 _lock: Final = threading.RLock()
-# While any file is redirected, this has the earlier `sqlite3.connect` and its replacement.
+# While any file is redirected, this holds the original `sqlite3.connect` and its replacement.
 _patches: Final[list[tuple[object, object]]] = []
 
 
@@ -86,7 +86,7 @@ def redirect(
     If the file is missing, a marker takes its place, so that a process without the redirection fails.
     Raises ProgrammingError if this process already has a database at that path open for writing.
     """
-    # A member's process runs the program's `sitecustomize` too, and would start member after member.
+    # A member's process also runs the program's `sitecustomize`, and would otherwise start members recursively.
     if launcher.VARIABLE in os.environ:
         return Redirection([])
     try:
@@ -99,16 +99,16 @@ def redirect(
     arguments = {**options, **paths, "address": address, "members": members}
     with _lock:
         targets: list[files.Target] = []
-        for name, its_database in file.items() if isinstance(file, Mapping) else [(file, database)]:
-            targets.append(_new_target(name, {**arguments, "database": its_database}, files.redirected + targets))
+        for name, database_name in file.items() if isinstance(file, Mapping) else [(file, database)]:
+            targets.append(_new_target(name, {**arguments, "database": database_name}, files.redirected + targets))
         if not _patches:
-            _patches.append((sqlite3.connect, _redirecting(sqlite3.connect)))
+            _patches.append((sqlite3.connect, _wrap_connect(sqlite3.connect)))
             _replace_in_modules(*_patches[0])
             _watch_for_bypasses()
         files.redirected.extend(targets)
     member_since = _member_since(cluster)
     _start_member(cluster)
-    deadline = time.monotonic() + min(_ASK_SECONDS, options.get("start_seconds", math.inf))
+    deadline = time.monotonic() + min(_PROBE_SECONDS, options.get("start_seconds", math.inf))
     for target in targets:
         target.local.begin(functools.partial(_has_tables, target, deadline), member_since)
     return Redirection(targets)
@@ -124,7 +124,7 @@ def _start_member(cluster: Settings) -> None:
 
 
 def _member_since(cluster: Settings) -> float | None:
-    """Return the time of the oldest file in the member's directory, infinity if it has none, None without a member."""
+    """Return the oldest mtime in the member's directory, infinity if it is empty, or None if there is no member."""
     if cluster.directory is None:
         return None
     with contextlib.suppress(OSError):
@@ -135,7 +135,7 @@ def _member_since(cluster: Settings) -> float | None:
 
 
 def _has_tables(target: files.Target, deadline: float) -> bool | None:
-    seconds = max(_MIN_ASK_SECONDS, deadline - time.monotonic())
+    seconds = max(_MIN_PROBE_SECONDS, deadline - time.monotonic())
     arguments: dict[str, Any] = dict(target.arguments, start_seconds=seconds, wait_seconds=seconds, stale_seconds=0)
     try:
         return files.lists_anything(dbapi_connecting.connect(**arguments, like_sqlite3=True))
@@ -164,8 +164,8 @@ def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[fi
     for other in others:
         if files.is_same(path, other.path):
             raise exceptions.ProgrammingError(f"{path} is already redirected: call undo() on that redirection first")
-        place = ("directory",) if arguments["directory"] else ("directory", "members", "tls", "port")
-        if all(arguments.get(key) == other.arguments.get(key) for key in ("database", *place)):
+        cluster_keys = ("directory",) if arguments["directory"] else ("directory", "members", "tls", "port")
+        if all(arguments.get(key) == other.arguments.get(key) for key in ("database", *cluster_keys)):
             raise exceptions.ProgrammingError(
                 f"{path} and {other.path} would share the database {database}: give each its own `database`"
             )
@@ -173,7 +173,7 @@ def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[fi
     return files.Target(path, arguments, RedirectedPath(path))
 
 
-def _redirecting(original: Callable[..., sqlite3.Connection]) -> Callable[..., sqlite3.Connection]:
+def _wrap_connect(original: Callable[..., sqlite3.Connection]) -> Callable[..., sqlite3.Connection]:
     def connect(database: Any, *arguments: Any, **keywords: Any) -> sqlite3.Connection:
         is_redirected = files.find(database) is not None and not _is_our_own_call()
         return (connecting.connect if is_redirected else original)(database, *arguments, **keywords)
@@ -203,7 +203,7 @@ def _watch_for_bypasses() -> None:
 
 
 def _is_our_own_call() -> bool:
-    """Return whether this package opens the file, to import or inspect it. A tracer may have wrapped that call."""
+    """Return whether this package is opening the file to import or inspect it. A tracer may have wrapped the call."""
     frame = inspect.currentframe()
     while frame is not None:
         if str(frame.f_globals.get("__name__")).startswith((files.__name__, "dbaccessor.backup.")):

@@ -1,4 +1,4 @@
-"""The programs and commands of docs/how-to/sqlite3.md run as they stand there."""
+"""The programs and commands in docs/how-to/sqlite3.md work as written."""
 
 import contextlib
 import os

@@ -102,7 +102,7 @@ def test_the_file_of_a_new_database_exists_from_the_first_connection_until_undo(
     assert run_in_another_process(SETUP) == ""
 
 
-def test_the_file_exists_at_once_if_the_database_has_tables(empty):
+def test_file_exists_immediately_if_the_database_has_tables(empty):
     fill(empty)
 
     with redirect("folder/app.db", **empty):
@@ -153,7 +153,7 @@ def test_the_marker_stays_while_another_process_redirects_the_path(empty):
     other.release()
 
 
-def test_a_path_in_a_missing_folder_is_guarded_too(empty, monkeypatch):
+def test_path_in_a_missing_directory_is_guarded_too(empty, monkeypatch):
     with redirect("var/app.db", **empty):
         os.makedirs("var", exist_ok=True)
         monkeypatch.chdir("var")
@@ -233,8 +233,8 @@ def test_deleting_the_marker_warns_that_the_tables_stay(empty, caplog):
     assert "app.db was deleted" in caplog.text
 
 
-def test_a_marker_goes_with_a_warning_when_the_member_starts_over(empty, monkeypatch, caplog):
-    monkeypatch.setattr(redirection, "_ASK_SECONDS", 60)
+def test_marker_is_removed_with_a_warning_when_the_member_starts_over(empty, monkeypatch, caplog):
+    monkeypatch.setattr(redirection, "_PROBE_SECONDS", 60)
     with redirect("app.db", **empty):
         run("app.db", SETUP)
         content = Path("app.db").read_bytes()
@@ -304,7 +304,7 @@ def test_a_call_that_bypasses_the_redirection_is_refused(empty):
         ({"a.db": "main", "b.db": "main"}, "would share the database main"),
     ],
 )
-def test_a_wrong_call_redirects_nothing(file, problem):
+def test_invalid_call_redirects_nothing(file, problem):
     with pytest.raises(sqlite3.ProgrammingError, match=problem):
         redirect(file, "data")
 

@@ -1,4 +1,7 @@
-"""The stand-in gives the results and errors of sqlite3. `tox -e conformance` also runs other projects' tests on it."""
+"""`dbaccessor.sqlite3` gives the same results and errors as sqlite3.
+
+`tox -e conformance` also runs other projects' tests on it.
+"""
 
 import array
 import contextlib
@@ -197,7 +200,7 @@ def test_a_progress_handler_is_ignored_with_one_warning(connect, caplog):
     assert caplog.text.count("the progress handler will never be called") == 1
 
 
-def test_a_bad_definition_fails_at_once(connect):
+def test_bad_definition_fails_immediately(connect):
     db = connect()
 
     with pytest.raises(sqlite3.Error):
@@ -265,7 +268,7 @@ def test_subclasses_of_the_standard_types_run_on_the_cluster(connect):
     assert connect().execute("SELECT name FROM sqlite_master").fetchall() == [("T",)]
 
 
-def test_the_methods_in_c_refuse_to_store_anything(connect):
+def test_inherited_c_methods_refuse_to_store_anything(connect):
     db = connect()
 
     with pytest.raises(sqlite3.ProgrammingError), contextlib.closing(sqlite3.connect(":memory:")) as local:

@@ -1,10 +1,11 @@
-"""Drives sqlite3 and a cluster of three with the same random calls. Only the manual's table may differ.
+"""Drives sqlite3 and a three-member cluster with the same random calls. Only documented differences are allowed.
 
-One machine makes any call of sqlite3 on two connections of the stand-in. The other runs whole transactions, also by the
-ordinary rules, on a schema that makes values up. Both run on a follower's replica as far as they can.
+One state machine makes arbitrary sqlite3 calls on two `dbaccessor.sqlite3` connections. The other runs whole
+transactions, also under the ordinary rules, on a schema that generates values. Both run on a follower's replica where
+possible.
 
-HA_CONTROLLER_SQLITE3_SECONDS sets how long the `long` form runs. Its seeds are fresh, so its sqlite3 has the engine's
-SQLite. `autocommit` is compared from Python 3.12 on.
+HA_CONTROLLER_SQLITE3_SECONDS sets how long the `long` variant runs. It uses fresh seeds, so its sqlite3 uses the
+engine's SQLite. `autocommit` is compared on Python 3.12 and later.
 """
 
 import collections
@@ -74,7 +75,7 @@ class Machine(stateful.RuleBasedStateMachine):
             self.compare(number, each)
 
     def compare(self, number, call):
-        """After a known difference that has lasting effects, go on with new databases."""
+        """After a known difference that has lasting effects, continue with new databases."""
         self.counts["calls"] += 1
         for mismatch in self.twins.call(number, call):
             name = next((name for name, each in DIFFERENCES.items() if each.explains(mismatch)), None)
@@ -212,7 +213,7 @@ def test_a_write_that_query_only_refuses_takes_no_lock_and_no_snapshot(tmp_path,
         assert twins.call(0, "db.execute('SELECT count(*) FROM item').fetchall()") == []
 
 
-def test_the_exceptions_are_the_rows_of_the_manual():
+def test_exceptions_match_the_table_in_the_manual():
     table, *_ = MANUAL.read_text().split("\n## ")
     rows = re.findall(r"^\| `(.+?)` \|", table, re.MULTILINE)
 
