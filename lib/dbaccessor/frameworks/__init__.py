@@ -1,1 +1,1 @@
-"""The dialects for SQLAlchemy, and the backend for Django. Nothing else here imports these frameworks."""
+"""The SQLAlchemy dialects and the Django backend. No other package here imports these frameworks."""

@@ -1,6 +1,6 @@
-"""The connection of SQLAlchemy's dialect `dbaccessor+async`: a DB-API connection on a thread of its own.
+"""The connection for SQLAlchemy's `dbaccessor+async` dialect: a DB-API connection with a dedicated thread.
 
-A shared pool of threads would not do: if all its threads waited for the write lock, the holder could not commit.
+A shared thread pool could deadlock: if all its threads were waiting for the write lock, the holder could not commit.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ class ThreadedConnection(AdaptedConnection):
         self._connection = cast(Any, self.blocking)
 
     def __getattr__(self, name: str) -> Any:
-        """Give a listener for new connections the attributes of sqlite3's. Methods run on the connection's thread."""
-        found = getattr(object.__getattribute__(self, "blocking"), name)
-        if name in _SETTINGS or not callable(found):
-            return found
-        return lambda *arguments, **options: self.call(functools.partial(found, *arguments, **options))
+        """Expose sqlite3's attributes to `connect` event listeners. Methods run on the connection's thread."""
+        attribute = getattr(object.__getattribute__(self, "blocking"), name)
+        if name in _SETTINGS or not callable(attribute):
+            return attribute
+        return lambda *arguments, **options: self.call(functools.partial(attribute, *arguments, **options))
 
     def __setattr__(self, name: str, value: object) -> None:
         if name in _SETTINGS:
@@ -56,7 +56,7 @@ class ThreadedConnection(AdaptedConnection):
         self.call(self.blocking.rollback)
 
     def close(self) -> None:
-        """Return at once. The thread rolls back and ends, after a statement that may still run for a cancelled task."""
+        """Close without waiting. The thread finishes any statement of a cancelled task, then rolls back and exits."""
         with contextlib.suppress(RuntimeError):  # It is closed already.
             self._thread.submit(self.blocking.close)
         self._thread.shutdown(wait=False)

@@ -1,6 +1,6 @@
-"""SQLAlchemy's dialect `dbaccessor:///DATABASE?…`. The query has the arguments of `dbaccessor.connect`.
+"""The SQLAlchemy dialect for `dbaccessor:///DATABASE?…`. The query string holds `dbaccessor.connect` arguments.
 
-Its other scheme, `sqlite+dbaccessor`, is for programs that choose their SQL by the beginning of the URL.
+The alternative scheme `sqlite+dbaccessor` is for programs that choose their SQL by the URL's prefix.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dbaccessor.dqlite import udf_loader
 from dbaccessor.frameworks.async_connection import ThreadedConnection
 from dbaccessor.sql import column_types, internal_tables
 
-# Queries before a transaction's first write run by themselves, as with sqlite3. SERIALIZABLE locks at the first query.
+# As with sqlite3, queries before a transaction's first write run outside it. SERIALIZABLE locks at the first query.
 _LEVELS: Final = ("READ COMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
 
 
@@ -40,9 +40,9 @@ _ARGUMENTS: Final[dict[str, Callable[[str], object]]] = {
 
 
 class _Connection(dbapi.Connection, sqlite3.Connection):  # type: ignore[misc]
-    """A connection that passes for one of sqlite3, because many listeners switch foreign keys on only for those.
+    """A subclass of `sqlite3.Connection`, because many event listeners only enable foreign keys for that type.
 
-    The part that is written in C is closed from the start, and so cannot open any file.
+    The underlying C connection is closed from the start, so it cannot open any file.
     """
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
@@ -51,7 +51,7 @@ class _Connection(dbapi.Connection, sqlite3.Connection):  # type: ignore[misc]
 
 
 def _as_integer(number: str) -> str:
-    """Return SQL for a whole number as an integer. For sqlite3, SQLAlchemy replaces `floor` by Python's."""
+    """Return SQL that casts a whole number to an integer. For sqlite3, SQLAlchemy substitutes Python's `floor`."""
     return f"iif({number} BETWEEN -9e18 AND 9e18, CAST({number} AS INTEGER), {number})"
 
 
@@ -72,7 +72,7 @@ class _Compiler(SQLiteCompiler):
 
 class _Context(SQLiteExecutionContext):
     def pre_exec(self) -> None:
-        """SQLite has no FOR UPDATE. Such a query begins the transaction, and so runs under the write lock."""
+        """Emulate FOR UPDATE, which SQLite lacks, by beginning the transaction and taking the write lock."""
         connection = self.cursor.connection
         if getattr(self.compiled, "locks", False) and (connection.in_transaction or not connection.commits_each_write):
             connection._lock_at_next_statement()  # This sends nothing, so it does not block an event loop.
@@ -82,9 +82,9 @@ class _Context(SQLiteExecutionContext):
 
 
 class Dialect(SQLiteDialect):
-    """SQLite's SQL, and its name too, so that Alembic and `sqlite_…` arguments work.
+    """The synchronous dialect. It keeps SQLite's SQL and name, so that Alembic and `sqlite_…` arguments work.
 
-    A failover ends no connection of the pool, because a DB-API connection finds the new leader by itself.
+    A failover does not invalidate pooled connections, because a DB-API connection finds the new leader automatically.
     """
 
     driver = "sync"
@@ -132,14 +132,17 @@ class Dialect(SQLiteDialect):
     def do_ping(self, dbapi_connection: Any) -> bool:
         connection = self.get_driver_connection(dbapi_connection)
         serializable = connection.serializable
-        connection.serializable = False  # A ping must begin no transaction.
+        connection.serializable = False  # A ping must not begin a transaction.
         try:
             return super().do_ping(dbapi_connection)
         finally:
             connection.serializable = serializable
 
     def do_commit(self, dbapi_connection: Any) -> None:
-        """SQLAlchemy itself refuses a second commit, and puts the connection back into its pool without a rollback."""
+        """Commit, and roll back on failure.
+
+        SQLAlchemy does not allow a second commit, and would return the connection to its pool without a rollback.
+        """
         try:
             dbapi_connection.commit()
         except Exception:
@@ -167,8 +170,10 @@ class Dialect(SQLiteDialect):
         return bool(self.get_driver_connection(dbapi_conn).commits_each_write)
 
     def get_table_names(self, connection: Connection, *args: Any, **kw: Any) -> list[str]:
-        own = {name for name, sql in connection.exec_driver_sql(internal_tables.QUERY) if internal_tables.is_own(sql)}
-        return [name for name in super().get_table_names(connection, *args, **kw) if name not in own]
+        internal_names = {
+            name for name, sql in connection.exec_driver_sql(internal_tables.QUERY) if internal_tables.is_own(sql)
+        }
+        return [name for name in super().get_table_names(connection, *args, **kw) if name not in internal_names]
 
     def _get_server_version_info(self, connection: Connection) -> tuple[int, ...]:
         return tuple(map(int, connection.exec_driver_sql("SELECT sqlite_version()").scalar_one().split(".")))
@@ -184,7 +189,7 @@ class AsyncDialect(Dialect):
     supports_statement_cache = True
     is_async = True
     has_terminate = True
-    supports_server_side_cursors = True  # `stream` needs it. The rows are in memory all the same.
+    supports_server_side_cursors = True  # Required by `stream`. The rows are still held in memory.
 
     @classmethod
     def get_pool_class(cls, url: URL) -> type[pool.Pool]:

@@ -1,9 +1,9 @@
 """Defines the SQL functions that Django's queries call, for the node in this process. This does not need Django.
 
 Every member must compute the same results, because an index or a generated column may store them. A controller also
-lets related applications call the functions, and Django's own have no bounds on memory. So these are our own, and
-tests/unit/dbaccessor/frameworks/test_django_functions.py compares them with Django's. SQLite has SIGN and the other
-mathematical functions itself.
+lets related applications call the functions, and Django's own have no bounds on memory. These are therefore
+reimplementations, and tests/unit/dbaccessor/frameworks/test_django_functions.py compares them with Django's. SQLite has
+SIGN and the other mathematical functions itself.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def define(functions: Functions) -> None:
 
 
 def _unless_null(compute: Callable[..., object]) -> Callable[..., object]:
-    """Return a function that is NULL if one of its arguments is."""
+    """Wrap `compute` so that it returns NULL if any argument is NULL."""
     return lambda *arguments: None if None in arguments else compute(*arguments)
 
 

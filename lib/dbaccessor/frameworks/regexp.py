@@ -1,4 +1,4 @@
-"""Defines the SQL function `regexp` for the node in this process. Like Django's, it reads a number as text."""
+"""Defines the SQL function `regexp` for the node in this process. Like Django's, it treats numbers as text."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from dbaccessor.frameworks.matching import search
 
 
 def regexp(pattern: str | bytes | None, value: object) -> bool | None:
-    if isinstance(pattern, bytes):  # Also for NULL, which the DB-API may have put in place of a blob.
+    # This also applies if the value is NULL, which the DB-API may have substituted for a blob.
+    if isinstance(pattern, bytes):
         raise TypeError("the REGEXP pattern must be a string")
     return None if pattern is None or value is None else search.is_found(pattern, str(value))
 

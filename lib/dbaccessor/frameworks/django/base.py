@@ -1,4 +1,4 @@
-"""Django's backend for SQLite, on a replicated database. OPTIONS has the arguments of `dbaccessor.connect`."""
+"""Django's SQLite backend, adapted to a replicated database. OPTIONS holds the `dbaccessor.connect` arguments."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from dbaccessor.frameworks.django.schema import SchemaEditor
 from dbaccessor.sql import internal_tables
 from dbaccessor.sql.parameters import Parameters
 
-# Django 6 would size its batches by the limit for parameters. `bulk_update` would then exceed that for a statement.
+# Django 6 would size its batches by the parameter limit, and `bulk_update` would then exceed the statement limit.
 _MAX_QUERY_PARAMS = 8000
 _QUOTES_IN_JSON_PATHS = {
     "SQLite does not parse escaped double quotes in the JSON path notation": {
@@ -33,9 +33,9 @@ _QUOTES_IN_JSON_PATHS = {
 
 
 class Features(features.DatabaseFeatures):
-    """What Django may use.
+    """The database features that Django may use.
 
-    Django asks Python's SQLite for its features, but the leader's runs the statements. That is at least 3.38.
+    Django detects features from Python's SQLite, but statements run on the leader's, which is at least 3.38.
     """
 
     can_clone_databases = False
@@ -57,8 +57,8 @@ class Features(features.DatabaseFeatures):
 class Introspection(introspection.DatabaseIntrospection):
     def get_table_list(self, cursor: Any) -> list[Any]:
         cursor.execute(internal_tables.QUERY)
-        own = {name for name, sql in cursor.fetchall() if internal_tables.is_own(sql)}
-        return [table for table in super().get_table_list(cursor) if table.name not in own]
+        internal_names = {name for name, sql in cursor.fetchall() if internal_tables.is_own(sql)}
+        return [table for table in super().get_table_list(cursor) if table.name not in internal_names]
 
 
 class Operations(operations.DatabaseOperations):
@@ -72,7 +72,7 @@ class Operations(operations.DatabaseOperations):
 
 
 class Creation(creation.BaseDatabaseCreation):
-    """The tests' database is another database of the same cluster."""
+    """Creates the test database as another database in the same cluster."""
 
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:
         name: str = self._get_test_db_name()
@@ -106,14 +106,22 @@ class Client(client.BaseDatabaseClient):
 
 
 class Cursor(dbapi.Cursor):
-    """Takes Django's parameters, `%s` and `%(name)s`."""
+    """A cursor that accepts Django's placeholders, `%s` and `%(name)s`."""
 
     def execute(self, sql: str, parameters: Parameters | None = None) -> dbapi.Cursor:
-        return super().execute(sql) if parameters is None else super().execute(_convert(sql, parameters), parameters)
+        return (
+            super().execute(sql)
+            if parameters is None
+            else super().execute(_convert_placeholders(sql, parameters), parameters)
+        )
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> dbapi.Cursor:
-        kept = list(many)
-        return super().executemany(_convert(sql, kept[0]), kept) if kept else self
+        parameter_sets = list(many)
+        return (
+            super().executemany(_convert_placeholders(sql, parameter_sets[0]), parameter_sets)
+            if parameter_sets
+            else self
+        )
 
 
 class DatabaseWrapper(base.DatabaseWrapper):
@@ -147,7 +155,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         return connection
 
     def ensure_connection(self) -> None:
-        """Replace a connection from before a fork. The parent's `atomic` block cannot go on here, and fails."""
+        """Replace a connection inherited across a fork. The parent's `atomic` block cannot continue here, and fails."""
         if self.connection is not None and self.connection.is_inherited and not self.in_atomic_block:
             self.connection = None
         super().ensure_connection()
@@ -172,26 +180,26 @@ class DatabaseWrapper(base.DatabaseWrapper):
 
     def _set_autocommit(self, autocommit: bool) -> None:
         with self.wrap_database_errors:
-            if self.connection.like_sqlite3:  # There, `autocommit` would turn commit() and rollback() off.
+            if self.connection.like_sqlite3:  # In that mode, `autocommit` would disable commit() and rollback().
                 self.connection.isolation_level = None if autocommit else ""
             else:
                 self.connection.autocommit = autocommit
 
     def _savepoint_rollback(self, sid: str) -> None:
         self._rolled_back_to = sid
-        with self._leaving_loss_to_commit():
+        with self._deferring_lost_transaction():
             super()._savepoint_rollback(sid)
 
     def _savepoint_commit(self, sid: str) -> None:
         is_cleanup = sid == self._rolled_back_to
-        with self._leaving_loss_to_commit() if is_cleanup else contextlib.nullcontext():
+        with self._deferring_lost_transaction() if is_cleanup else contextlib.nullcontext():
             super()._savepoint_commit(sid)
 
     @contextlib.contextmanager
-    def _leaving_loss_to_commit(self) -> Iterator[None]:
+    def _deferring_lost_transaction(self) -> Iterator[None]:
         """Let the outer block's next statement or its commit report a lost transaction.
 
-        If the cleanup of an inner block fails, Django drops that error, and rolls the outer block back without any.
+        If an inner block's cleanup fails, Django discards the error and silently rolls back the outer block.
         """
         try:
             yield
@@ -204,7 +212,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
         self.cursor().execute(f"BEGIN {mode.upper()}" if mode else "BEGIN")
 
 
-def _convert(sql: str, parameters: Parameters) -> str:
+def _convert_placeholders(sql: str, parameters: Parameters) -> str:
     if isinstance(parameters, Mapping):
         return sql % {name: f":{name}" for name in parameters}
     return str(base.FORMAT_QMARK_REGEX.sub("?", sql).replace("%%", "%"))

@@ -1,4 +1,4 @@
-"""Django's middleware for local reads: `dbaccessor.frameworks.django.middleware.read_barrier`."""
+"""Django middleware for local reads: `dbaccessor.frameworks.django.middleware.read_barrier`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from dbaccessor.client.local_reads import freshness
 
 @sync_and_async_middleware
 def read_barrier(get_response: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    """Let the local reads of each request share one request to the leader."""
+    """Let all local reads in an HTTP request share one round trip to the leader."""
 
     async def respond_async(request: object) -> object:
         with freshness.read_barrier():
@@ -22,4 +22,4 @@ def read_barrier(get_response: Callable[[Any], Any]) -> Callable[[Any], Any]:
     return respond_async if iscoroutinefunction(get_response) else freshness.read_barrier()(get_response)
 
 
-one_proof = read_barrier  # Its name in 0.4.0, which stands in users' settings.
+one_proof = read_barrier  # The name in 0.4.0, which users' settings still refer to.

@@ -1,4 +1,4 @@
-"""Django's schema editor for SQLite, which copies a table for most changes. A transaction holds only so many pages."""
+"""Adapts Django's SQLite schema editor, which copies a table for most changes, to the transaction size limit."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dbaccessor.dqlite.workarounds import size_limits
 # A smaller table is copied as on SQLite, so that no default stays in its definition.
 LARGE_TABLE_BYTES = 8 << 20
 _DATABASE_BYTES: Final = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
-# With libdqlite, the column pgsize is wrong.
+# With libdqlite, dbstat's pgsize column is wrong.
 _USED_BYTES: Final = (
     "SELECT total((SELECT payload + 4 * ncell FROM dbstat WHERE aggregate = TRUE AND name = s.name))"
     " FROM sqlite_schema AS s WHERE tbl_name = ?1 COLLATE NOCASE AND (type = 'table' OR type = 'index' AND ?2)"
@@ -39,7 +39,7 @@ class SchemaEditor(schema.DatabaseSchemaEditor):
 
     def remove_field(self, model: Any, field: Any) -> None:
         if not field.many_to_many and field.db_type(self.connection) and not getattr(field, "generated", False):
-            self._require_room(model, field, indexes=False)  # DROP COLUMN writes every row again.
+            self._require_room(model, field, indexes=False)  # DROP COLUMN rewrites every row.
         super().remove_field(model, field)
 
     def skip_default_on_alter(self, field: Any) -> bool:
@@ -61,18 +61,18 @@ class SchemaEditor(schema.DatabaseSchemaEditor):
     def _has_constant_default(self, field: Any) -> bool:
         if field.many_to_many or field.primary_key or field.unique or getattr(field, "generated", False):
             return False
-        if (in_database := getattr(field, "db_default", models.NOT_PROVIDED)) is not models.NOT_PROVIDED:
-            return isinstance(in_database, models.Value) or not hasattr(in_database, "resolve_expression")
+        if (db_default := getattr(field, "db_default", models.NOT_PROVIDED)) is not models.NOT_PROVIDED:
+            return isinstance(db_default, models.Value) or not hasattr(db_default, "resolve_expression")
         return field.column is not None and self.effective_default(field) is not None
 
-    def _require_room(self, model: Any, without: Any, *, indexes: bool) -> None:
+    def _require_room(self, model: Any, dropped_field: Any, *, indexes: bool) -> None:
         if self.collect_sql or (size := self._measure(model, indexes=indexes)) < LARGE_TABLE_BYTES:
             return
         table = model._meta.db_table
-        limit = self._ask(f"SELECT {size_limits.COMMIT_FUNCTION}()")
-        if 0 < limit < size and without is not None:
-            column = self.quote_name(without.column)
-            size -= self._ask(f"SELECT total(length(CAST({column} AS BLOB))) FROM {self.quote_name(table)}")
+        limit = self._query_number(f"SELECT {size_limits.COMMIT_FUNCTION}()")
+        if 0 < limit < size and dropped_field is not None:
+            column = self.quote_name(dropped_field.column)
+            size -= self._query_number(f"SELECT total(length(CAST({column} AS BLOB))) FROM {self.quote_name(table)}")
         if 0 < limit < size:
             raise NotSupportedError(
                 f"this migration would copy table {table}, which is {size >> 20} MiB, but a transaction is limited to"
@@ -82,12 +82,12 @@ class SchemaEditor(schema.DatabaseSchemaEditor):
 
     def _measure(self, model: Any, *, indexes: bool = True) -> int:
         """Return the bytes that the table uses, or 0 if the whole database is small."""
-        if self._ask(_DATABASE_BYTES) < LARGE_TABLE_BYTES:
+        if self._query_number(_DATABASE_BYTES) < LARGE_TABLE_BYTES:
             return 0
-        return self._ask(_USED_BYTES, model._meta.db_table, indexes)
+        return self._query_number(_USED_BYTES, model._meta.db_table, indexes)
 
-    def _ask(self, sql: str, *values: object) -> int:
-        """Return a number, or 0 if the leader lacks what the query needs. Django's log of queries does not show it."""
+    def _query_number(self, sql: str, *values: object) -> int:
+        """Run a query for a number, bypassing Django's query log. Return 0 if the leader lacks what the query needs."""
         self.connection.ensure_connection()
         with self.connection.wrap_database_errors:
             try:

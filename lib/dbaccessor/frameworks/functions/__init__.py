@@ -1,1 +1,1 @@
-"""The computations behind Django's SQL functions. They need only the standard library."""
+"""Implementations of Django's SQL functions. They need only the standard library."""

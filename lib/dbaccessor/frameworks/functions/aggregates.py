@@ -1,4 +1,4 @@
-"""Aggregates whose memory does not grow with the number of rows. Each has the `step` and `finalize` of sqlite3."""
+"""Constant-memory aggregates. Each implements sqlite3's `step` and `finalize` protocol."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Callable
 class Variance:
     """The variance of a population or of a sample. It skips NULL, and is NULL if too few values remain.
 
-    The sums are exact, because rounded ones would cancel each other if the values are large and close together.
+    The sums are exact, because rounded ones would suffer cancellation if the values are large and close together.
     """
 
     def __init__(self, *, of_sample: bool) -> None:

@@ -1,7 +1,7 @@
-"""Dates, times and durations as Django stores them: texts without a time zone, and numbers of microseconds.
+"""Functions on dates, times and durations as Django stores them: strings without a time zone, and microseconds.
 
-Each function returns None for a value that is no date or time. `zone` is the time zone of the result, and
-`stored_zone` that of the stored value. Both are None for a site without time zones.
+Each function returns None for a value that is not a date or time. `zone` is the time zone of the result, and
+`stored_zone` is that of the stored value. Both are None if the site does not use time zones.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ def combine(sign: str | None, left: object, right: object) -> object:
     if sign in _SUMS:
         terms = _term(left), _term(right)
         return None if None in terms else str(_SUMS[sign](*terms))
-    # Python would repeat a text, to any length.
+    # Python would repeat a string, to any length.
     if not isinstance(left, int | float) or not isinstance(right, int | float):
         raise TypeError("only numbers and durations can be multiplied or divided")
     return _choose(_PRODUCTS, sign)(left, right)
@@ -119,7 +119,7 @@ def _microseconds_between(later: datetime | None, earlier: datetime | None) -> i
 
 
 def _local_moment(value: object, zone: str | None = None, stored_zone: str | None = None) -> datetime | None:
-    """Return what a clock in `zone` shows at the stored moment. A date stands for its midnight, in every zone."""
+    """Convert the stored value to local time in `zone`. A date means its midnight, in every zone."""
     moment = _parse(value)
     if not isinstance(moment, datetime):
         return None if moment is None else datetime.combine(moment, time())
@@ -152,7 +152,7 @@ def _parse(value: object) -> date | None:
 
 
 def _time_of_day(value: object) -> datetime | None:
-    """Return the time on an arbitrary day, which is always the same."""
+    """Return the time as a datetime on a fixed, arbitrary day."""
     if (fields := _fields(_TIME, value)) is None:
         return None
     try:
@@ -164,8 +164,8 @@ def _time_of_day(value: object) -> datetime | None:
 def _fields(pattern: re.Pattern[str], value: object) -> tuple[str, ...] | None:
     if not isinstance(value, str) or len(value) > _MAX_TEXT_LENGTH:
         return None
-    matched = pattern.fullmatch(value)
-    return None if matched is None else matched.groups("")
+    match = pattern.fullmatch(value)
+    return None if match is None else match.groups("")
 
 
 def _clock(hour: str, minute: str, second: str, fraction: str) -> time:

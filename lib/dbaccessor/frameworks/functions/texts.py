@@ -1,4 +1,4 @@
-"""Pads, repeats, reverses and hashes texts. A result that would be too long is refused before it is built."""
+"""Pads, repeats, reverses and hashes strings. An oversized result is rejected before it is built."""
 
 from __future__ import annotations
 
@@ -37,5 +37,5 @@ def _count_bytes(text: str | bytes) -> int:
 def _padding(filler: AnyStr, length: int) -> AnyStr:
     if length <= 0 or not filler:
         return filler[:0]
-    whole, rest = divmod(length, len(filler))
-    return repeat(filler, whole) + filler[:rest]
+    repeats, remainder = divmod(length, len(filler))
+    return repeat(filler, repeats) + filler[:remainder]

@@ -1,1 +1,1 @@
-"""Regular expressions with the results of `re`, and with a time limit."""
+"""Regular expression matching with the same results as `re`, but with a time limit."""

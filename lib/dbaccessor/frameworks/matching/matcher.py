@@ -1,7 +1,7 @@
-"""The program that searches for `search`: `python matcher.py`. It needs only the standard library.
+"""The child process that runs searches for `search`: `python matcher.py`. It needs only the standard library.
 
-Its stdin and stdout are one socket. A request is a marshalled tuple of pattern, text and seconds of CPU time. The
-answer is one line: FOUND, NOT_FOUND or an error. When the time is over, the kernel ends this process with SIGPROF.
+Its stdin and stdout are one socket. A request is a marshalled tuple of pattern, text and CPU seconds. The response is
+one line: FOUND, NOT_FOUND or an error. When the time is up, the kernel kills this process with SIGPROF.
 """
 
 import marshal
@@ -27,7 +27,7 @@ def _search(pattern: str, text: str, seconds: float) -> bytes:
 
 
 def _main() -> None:
-    # A descriptor that C code has opened is inherited, and may hold the lock of a data directory.
+    # Descriptors opened by C code are inherited, and one of them may hold a data directory's lock.
     os.closerange(3, max(map(int, os.listdir("/proc/self/fd"))) + 1)  # noqa: PTH208
     try:
         while True:

@@ -158,7 +158,7 @@ def test_django(empty, story):
     assert done.returncode == 0, done.stderr
 
 
-def test_an_old_test_database_is_deleted_only_after_a_yes(tmp_path):
+def test_old_test_database_is_deleted_only_after_confirmation(tmp_path):
     member = Members(tmp_path, count=1).arguments(0)
     line = [*member_processes.SHELL, sys.executable, "-c", SET_UP + OLD_TEST_DATABASE, json.dumps(member)]
 

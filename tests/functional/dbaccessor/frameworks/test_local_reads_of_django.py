@@ -18,7 +18,7 @@ PACKAGES = os.environ.get("HA_CONTROLLER_PACKAGES")
 @pytest.mark.timeout(300)
 @library_version.patched
 @pytest.mark.parametrize("down", ["follower", "leader"])
-def test_nine_of_ten_queries_of_the_admin_are_local_also_with_one_member_down(tmp_path: Path, down: str):
+def test_nine_of_ten_admin_queries_are_local_even_with_one_member_down(tmp_path: Path, down: str):
     def browse() -> float:
         print(file=django.stdin, flush=True)
         counts = json.loads(django.stdout.readline())

@@ -1,4 +1,4 @@
-"""The pages for Django and SQLAlchemy take a project from its SQLite file to three members, with their own commands."""
+"""The commands in the Django and SQLAlchemy guides move a project from its SQLite file to three members."""
 
 import contextlib
 import os

@@ -38,7 +38,7 @@ class Shop:
             time.sleep(0.2)
 
     def errors_of_restart(self, end, *, of_leader=True):
-        """End one member with `end`, start it again, and return the errors that the writers got meanwhile."""
+        """Stop one member with `end`, start it again, and return the errors that the writers got meanwhile."""
         seen = len(self.outcomes())
         n = (self.served.leader() + (not of_leader)) % 3
         end(n)

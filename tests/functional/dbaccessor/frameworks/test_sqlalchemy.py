@@ -68,7 +68,7 @@ def count_items(engine):
         return connection.scalar(sa.select(sa.func.count(Item.id)))
 
 
-def test_a_session_goes_on_after_a_nested_transaction_has_failed(engine):
+def test_session_continues_after_a_nested_transaction_fails(engine):
     with orm.Session(engine) as session:
         with pytest.raises(sa.exc.IntegrityError), session.begin_nested():
             session.add(Shop(name="first"))
@@ -113,7 +113,7 @@ def is_locked(empty):
     return False
 
 
-def test_with_for_update_takes_the_write_lock_also_from_the_cache(engine, empty):
+def test_with_for_update_takes_the_write_lock_even_when_cached(engine, empty):
     for locks in (False, True, True, False):
         with orm.Session(engine) as session:
             session.get(Shop, 1, with_for_update=locks or None)
@@ -131,7 +131,7 @@ def test_a_ping_begins_no_transaction(engine, url, empty):
     pinging.dispose()
 
 
-def test_the_scheme_of_sqlite_streams_and_takes_the_recipes_for_sqlite(engine, url):
+def test_sqlite_url_scheme_streams_and_supports_sqlite_recipes(engine, url):
     project = tomllib.loads((Path(__file__).parents[4] / "pyproject.toml").read_text())["project"]
     target = project["entry-points"]["sqlalchemy.dialects"]["sqlite.dbaccessor"]
     sa.dialects.registry.register("sqlite.dbaccessor", *target.split(":"))
@@ -152,7 +152,7 @@ def test_the_scheme_of_sqlite_streams_and_takes_the_recipes_for_sqlite(engine, u
     assert (asyncio.run(play()), count_items(engine)) == ([1, 2], 0)
 
 
-def test_tasks_write_at_once_and_a_cancelled_one_releases_the_lock(engine, url):
+def test_tasks_write_concurrently_and_a_cancelled_one_releases_the_lock(engine, url):
     async def add(engine, linger=False):
         async with AsyncSession(engine) as session, session.begin():
             session.add(Item(shop_id=1))

@@ -1,4 +1,4 @@
-"""Our SQL functions for Django give the results of the installed Django's own."""
+"""Our SQL functions for Django give the same results as the installed Django's."""
 
 import contextlib
 import itertools
@@ -95,7 +95,7 @@ def test_every_function_of_django_exists_and_is_deterministic_if_djangos_is(ours
 
 
 @pytest.mark.parametrize("name", ARGUMENTS)
-def test_a_function_gives_every_result_that_djangos_gives(ours, djangos, name):
+def test_function_returns_the_same_results_as_djangos(ours, djangos, name):
     compared = 0
     for arguments in itertools.product(*ARGUMENTS[name]):
         try:
@@ -152,7 +152,7 @@ def test_uuids_are_new_and_those_of_version_7_sort_by_time(ours):
         ("django_datetime_cast_date", "2026-01-01 00:00:00", "Europe/Atlantis", "UTC"),
     ],
 )
-def test_an_argument_that_no_query_of_django_has_is_an_error(ours, arguments):
+def test_argument_that_django_never_passes_is_an_error(ours, arguments):
     with pytest.raises(sqlite3.OperationalError):
         call(ours, *arguments)
 

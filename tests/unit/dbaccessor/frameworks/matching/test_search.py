@@ -1,4 +1,4 @@
-"""REGEXP has the results of `re`, wherever the search runs, and it ends."""
+"""REGEXP gives the same results as `re` wherever the search runs, and always terminates."""
 
 import os
 import re
@@ -18,11 +18,11 @@ NESTED = r"(\d+,?)+;"
 def no_child_stays():
     yield
     while child := search._take_idle():
-        child._end()
+        child._kill()
 
 
 @pytest.mark.parametrize("quick_pattern", [500, -1], ids=["here", "in a child"])
-def test_results_are_those_of_re(monkeypatch, quick_pattern):
+def test_results_match_the_re_module(monkeypatch, quick_pattern):
     monkeypatch.setattr(search, "_MAX_QUICK_PATTERN", quick_pattern)
     patterns = ("", r"^\w+$", r"\s", "(?i)I", "a{e}", "/{id}", r"(.)\1", r"(?<!a)b\Z", "b$", r"\B", "a*+b")
     texts = ("", "m²", "e\u0301", "\x1c", "\u0131", "b", "/{id}", "aab\n", "a\0b", "é" * 300_000 + "b")
@@ -56,7 +56,7 @@ def test_an_ordinary_search_needs_no_child(pattern, length):
     assert not search._idle
 
 
-def test_a_search_ends_at_its_limit_and_the_next_one_works(monkeypatch):
+def test_search_stops_at_its_time_limit_and_the_next_one_works(monkeypatch):
     monkeypatch.setattr(search, "MAX_SECONDS", 0.05)
 
     with pytest.raises(errors.Refused, match=r"took more than 0\.05 s .* reduce backtracking"):
@@ -65,14 +65,14 @@ def test_a_search_ends_at_its_limit_and_the_next_one_works(monkeypatch):
     assert search.is_found(NESTED, "1" * 25 + ";")
 
 
-def test_a_child_that_has_ended_is_replaced():
+def test_child_that_has_exited_is_replaced():
     assert search.is_found(NESTED, "1" * 99 + ";")
     os.kill(search._idle[0]._pid, signal.SIGKILL)
 
     assert not search.is_found(NESTED, "x" * 99)
 
 
-def test_the_answer_to_an_interrupted_search_reaches_no_other(monkeypatch):
+def test_response_to_an_interrupted_search_does_not_reach_another(monkeypatch):
     with monkeypatch.context() as patched:
         patched.setattr(socket.socket, "recv", lambda *_: signal.default_int_handler(signal.SIGINT, None))
         with pytest.raises(KeyboardInterrupt):
