@@ -1,1 +1,1 @@
-"""The state directory: who this node is, and changes that need several steps but survive a crash at any of them."""
+"""The state directory: this node's identity, and multi-step changes that survive a crash at any point."""

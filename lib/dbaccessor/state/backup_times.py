@@ -18,7 +18,10 @@ FILE_NAME = "backups.json"
 
 
 class BackupTimes(msgspec.Struct, frozen=True):
-    """`last` is None if no backup was made here. Without a schedule, `calendar` is "" and `due` is None."""
+    """The backup times.
+
+    `last` is None if no backup was made here. Without a schedule, `calendar` is "" and `due` is None.
+    """
 
     last: datetime.datetime | None = None
     due: datetime.datetime | None = None
@@ -38,7 +41,7 @@ def write(state_dir: Path, times: BackupTimes) -> None:
 
 
 def record_backup(state_dir: Path) -> None:
-    """Store that a backup has just succeeded. Root gives the file to the service's user. Raises OSError."""
+    """Record that a backup has just succeeded. When run as root, the service's user owns the file. Raises OSError."""
     times = msgspec.structs.replace(read(state_dir), last=datetime.datetime.now(datetime.UTC))
     with files.replacing(state_dir / FILE_NAME) as file:
         if os.geteuid() == 0:

@@ -17,7 +17,7 @@ class Owned(RuntimeError):
 
 @contextlib.contextmanager
 def sole_owner(state_dir: Path, lock_name: str = LOCK) -> Iterator[None]:
-    """Hold the state directory's lock, or raise Owned at once. The kernel releases it when the process ends."""
+    """Hold the state directory's lock, or raise Owned immediately. The kernel releases it when the process exits."""
     with (state_dir / lock_name).open("a") as lock:
         os.fchmod(lock.fileno(), 0o600)
         try:

@@ -1,4 +1,4 @@
-"""Changes the identity and the data of a stopped node in journalled steps: bootstrap, reconfigure, recover and restore.
+"""Changes a stopped node's identity and data in journalled steps: bootstrap, reconfigure, recover and restore.
 
 A change is final when identity.json has the new epoch. If the process is killed before that, the next start undoes the
 change. If it is killed later, the next start completes the change. `finish` does both. A reconfiguration changes the
@@ -48,7 +48,7 @@ def bootstrap(store: Store, *, cluster_uuid: str, controller_id: str) -> Identit
 def highest_epoch(state_dir: Path) -> int:
     """Return the highest epoch number that this state directory mentions, 0 if there is none.
 
-    A new epoch needs a higher number. If two clusters had epochs with the same number, neither would give way to the
+    A new epoch needs a higher number. If two clusters had epochs with the same number, neither would yield to the
     other. So the numbers in controller.conf and in data that was put aside count too.
     """
     configuration = conf.written_conf(state_dir)
@@ -75,8 +75,8 @@ def become_single_member(store: Store, identity: Identity, dropping: tuple[str, 
     try:
         store.save_journal(journal)
         # Record the directory's current fingerprint, so that a copied directory counts as the original from now on.
-        single = msgspec.structs.replace(identity, epoch=epoch, state="member", fingerprint=store.fingerprint())
-        store.save_identity(msgspec.structs.replace(single, log_ended_at=last.index, backup=""))
+        new_identity = msgspec.structs.replace(identity, epoch=epoch, state="member", fingerprint=store.fingerprint())
+        store.save_identity(msgspec.structs.replace(new_identity, log_ended_at=last.index, backup=""))
     except OSError:
         if store.identity() == identity:
             finish(store)
@@ -87,7 +87,7 @@ def become_single_member(store: Store, identity: Identity, dropping: tuple[str, 
 def replace_data(
     store: Store, operation: str, identity: Identity, build: Callable[[Path], tuple[Known, ...]]
 ) -> Identity:
-    """Give this controller a new identity and new data, which `build` writes into the folder it gets. Blocking.
+    """Give this controller a new identity and new data, which `build` writes into the directory passed to it. Blocking.
 
     `identity` has a new id and a new epoch. `build` returns the members that are left behind (`_leave_behind`). The old
     data is put aside. Raises DbAccessorError, OSError, or any error of `build`.
@@ -109,7 +109,7 @@ def replace_data(
 
 
 def finish(store: Store) -> str | None:
-    """Complete or undo an interrupted change. Return a sentence that says what was done, None if nothing was."""
+    """Complete or undo an interrupted change. Return a description of what was done, or None if there was none."""
     journal = store.journal()
     if journal is None:
         return None
@@ -117,8 +117,8 @@ def finish(store: Store) -> str | None:
     identity = store.identity()
     if operation not in ("reconfigure", *_REPLACING):
         raise RuntimeError(f"journal.json contains the unknown operation {operation!r}: refresh this unit or program")
-    done = identity is not None and identity.epoch == journal.epoch
-    if identity is None or not done:
+    is_final = identity is not None and identity.epoch == journal.epoch
+    if identity is None or not is_final:
         if operation == "bootstrap" and identity is None:
             store.delete_unfinished_data()  # The first release did not use staging, and may have left partial data.
     elif operation in _REPLACING:
@@ -132,17 +132,19 @@ def finish(store: Store) -> str | None:
         _leave_behind(store, identity, dropped, store.members().known)
     store.delete_staging()
     store.clear_journal()
-    return f"an interrupted {operation} to epoch {journal.epoch} was {'completed' if done else 'undone'}"
+    return f"an interrupted {operation} to epoch {journal.epoch} was {'completed' if is_final else 'undone'}"
 
 
-def _leave_behind(store: Store, identity: Identity, left: Sequence[Known], before: Iterable[Known]) -> None:
-    """Record this node as the only member, and the members in `left` as dropped.
+def _leave_behind(store: Store, identity: Identity, left_behind: Sequence[Known], existing: Iterable[Known]) -> None:
+    """Record this node as the only member, and the members in `left_behind` as dropped.
 
-    This node keeps contacting dropped members until they know the new epoch. `before` has the existing records to keep.
+    This node keeps contacting dropped members until they know the new epoch. The records in `existing` are kept.
     """
     members = store.members()
-    addresses = {**members.addresses, **{k.controller_id: k.address for k in left if k.address}}
-    gone = [Known(k.controller_id, k.name, addresses.get(k.controller_id, ""), k.role, dropped=True) for k in left]
+    addresses = {**members.addresses, **{k.controller_id: k.address for k in left_behind if k.address}}
+    dropped = [
+        Known(k.controller_id, k.name, addresses.get(k.controller_id, ""), k.role, dropped=True) for k in left_behind
+    ]
     local = Known(identity.controller_id, identity.name, addresses.get(identity.controller_id, ""), "voter")
-    known = merge_known(before, [*gone, local])
-    store.save_members(msgspec.structs.replace(members, role="voter", closed=0, known=known, addresses=addresses))
+    records = merge_known(existing, [*dropped, local])
+    store.save_members(msgspec.structs.replace(members, role="voter", closed=0, known=records, addresses=addresses))

@@ -1,9 +1,9 @@
-"""Checks whether the disk of the state directory stores what the node writes.
+"""Checks that the state directory's disk can store what the node writes.
 
-A node whose disk is full, read-only or hung still answers, but does not help to reach a majority. Only a write shows
-the last two faults. So a thread writes one byte to an unnamed file every few seconds, and waits until it is stored.
+A node whose disk is full, read-only or hung still responds, but does not contribute to a majority. Only a write reveals
+the last two faults, so every few seconds a thread writes one byte to an anonymous file and syncs it.
 
-The engine stops raft at the first write that fails. The node restarts as soon as a later check finds the disk well.
+The engine stops raft at the first failed write. The node restarts as soon as a later check finds the disk healthy.
 """
 
 from __future__ import annotations
@@ -43,10 +43,10 @@ class Fault(NamedTuple):
 
 
 class Disk:
-    """Checks that the state directory's disk has room, and takes writes.
+    """Checks that the state directory's disk has free space and accepts writes.
 
-    `fault` is None while the disk is healthy. `free_bytes` is None if it is unknown. `failure` is the write that has
-    stopped the node, until the node has started again.
+    `fault` is None while the disk is healthy. `free_bytes` is None if unknown. `failure` describes the write error that
+    stopped the node, until the node has restarted.
     """
 
     def __init__(self, directory: Path, clock: Callable[[], float] = time.monotonic) -> None:
@@ -59,7 +59,7 @@ class Disk:
         self.fault: Fault | None = None
         self.free_bytes: int | None = None
         self._writing: futures.Future[Fault | None] | None = None
-        self._began = -math.inf
+        self._write_started_at = -math.inf
         self._write_fault: Fault | None = None
 
     @property
@@ -69,8 +69,8 @@ class Disk:
     @property
     def is_retry_due(self) -> bool:
         """Return whether the node should start again after `failure`."""
-        is_well = self._passes_checks and self._passed_at >= self._failed_at
-        return self.failure is not None and is_well and self._clock() >= self._retry_at
+        is_healthy = self._passes_checks and self._passed_at >= self._failed_at
+        return self.failure is not None and is_healthy and self._clock() >= self._retry_at
 
     def record_failure(self, failure: str) -> None:
         """Note that a write has stopped the node, or has kept it from starting."""
@@ -86,16 +86,17 @@ class Disk:
 
     def poll(self) -> None:
         """Update `fault` and `free_bytes`. Does not wait for a write."""
-        fault = self._check_room()
+        fault = self._check_space()
         if fault is not None:
-            self._writing = self._write_fault = None  # A write fails for the same reason, and would be reported longer.
+            # A write would fail for the same reason, and its fault would outlast the cause.
+            self._writing = self._write_fault = None
         fault = fault or self._check_writes()
         self._passes_checks = fault is None
         if self.failure is not None:
-            if fault is not None:  # The checks see the cause, so they will also see its end.
+            if fault is not None:  # The checks detect the cause, so they will also detect the recovery.
                 self._retry_at = self._clock()
             fault = fault or Fault(
-                f"a write to the disk that holds {self._directory} failed: {self.failure}", _repair()
+                f"a write to the disk that holds {self._directory} failed: {self.failure}", _repair_remedy()
             )
         if fault != self.fault:
             log.log(
@@ -103,21 +104,23 @@ class Disk:
             )
         self.fault = fault
 
-    def _check_room(self) -> Fault | None:
+    def _check_space(self) -> Fault | None:
         self.free_bytes = None
         try:
-            found = os.statvfs(self._directory)
+            stats = os.statvfs(self._directory)
         except OSError as error:
-            return Fault(f"{self._directory} cannot be checked for free space: {error.strerror or error}", _repair())
-        self.free_bytes = found.f_bavail * found.f_frsize
-        return None if free_space.has_room(found) else Fault(free_space.full(self._directory), free_space.REMEDY)
+            return Fault(
+                f"{self._directory} cannot be checked for free space: {error.strerror or error}", _repair_remedy()
+            )
+        self.free_bytes = stats.f_bavail * stats.f_frsize
+        return None if free_space.has_room(stats) else Fault(free_space.full(self._directory), free_space.REMEDY)
 
     def _check_writes(self) -> Fault | None:
-        seconds = self._clock() - self._began
+        seconds = self._clock() - self._write_started_at
         if self._writing is None:
-            is_well = self.failure is None and self._write_fault is None
-            if seconds >= (_WRITE_PERIOD_SECONDS if is_well else min(_WRITE_PERIOD_SECONDS, _MIN_PAUSE_SECONDS)):
-                self._began = self._clock()
+            is_healthy = self.failure is None and self._write_fault is None
+            if seconds >= (_WRITE_PERIOD_SECONDS if is_healthy else min(_WRITE_PERIOD_SECONDS, _MIN_PAUSE_SECONDS)):
+                self._write_started_at = self._clock()
                 self._writing = futures.Future()
                 # A daemon thread, because a write that hangs must not keep the process from exiting.
                 threading.Thread(target=self._write, args=(self._writing,), name="disk-check", daemon=True).start()
@@ -125,7 +128,7 @@ class Disk:
             self._write_fault = self._writing.result()
             self._writing = None
             if self._write_fault is None:
-                self._passed_at = self._began
+                self._passed_at = self._write_started_at
         elif seconds >= _HANG_SECONDS:
             return Fault(
                 f"the disk that holds {self._directory} is hanging: a write is taking over {_HANG_SECONDS:g} s",
@@ -142,12 +145,15 @@ class Disk:
         except OSError as error:
             if error.errno not in _OUT_OF_RESOURCES:
                 fault = Fault(
-                    f"the disk that holds {self._directory} rejects writes: {error.strerror or error}", _repair()
+                    f"the disk that holds {self._directory} rejects writes: {error.strerror or error}", _repair_remedy()
                 )
         outcome.set_result(fault)
 
 
-def _repair() -> str:
-    """A distribution's libdqlite may accept no more entries after a failed write, even if the disk recovers."""
-    then = "this member will resume" if native.load().pinned else "then restart this member"
-    return f"repair the disk, and {then}"
+def _repair_remedy() -> str:
+    """Return the remedy for a disk fault.
+
+    A distribution's libdqlite may accept no more entries after a failed write, even if the disk recovers.
+    """
+    next_step = "this member will resume" if native.load().pinned else "then restart this member"
+    return f"repair the disk, and {next_step}"

@@ -1,6 +1,6 @@
 """Checks whether the disk has room for what the node will write.
 
-A node with a full disk answers every question, but appends nothing. So this controller warns before the disk is full.
+A node with a full disk responds to every request but appends nothing, so the controller warns before the disk is full.
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ REMEDY: Final = "free up space on it, and this member will resume"
 
 
 def full(folder: object) -> str:
-    """Return the sentence for a full disk. It does not say how much is free, because that changes all the time."""
+    """Return the message for a full disk. It omits the amount of free space, which changes constantly."""
     return f"the disk that holds {folder} is full: it needs {_NEEDED_BYTES >> 20} MiB and free inodes"
 
 
 def has_room(found: os.statvfs_result) -> bool:
+    """Return whether the file system with these statistics has enough free space and inodes."""
     no_inodes = found.f_files > 0 and not found.f_favail  # Some file systems do not count inodes.
     return found.f_bavail * found.f_frsize >= _NEEDED_BYTES and not no_inodes

@@ -1,8 +1,8 @@
-"""The socket on which a program asks its own member, instead of connecting to the other members.
+"""The socket on which a program queries its own member, to avoid connecting to the other members.
 
-The program sends one question, and the member replies with a `Hint`, or with null if it is not sure. The program then
-finds out by itself, as it does with a member of 0.5.0, which has no such socket.
-`dbaccessor.client.own_member` asks, and `dbaccessor.standalone.process.hint_service` answers.
+The program sends one question. The member replies with a `Hint`, or with null if it is not sure. In that case the
+program finds out for itself, as it does with a 0.5.0 member, which has no such socket. `dbaccessor.client.own_member`
+is the client, and `dbaccessor.standalone.process.hint_service` is the server.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _RECEIVE_BYTES: Final = 4096
 
 
 class WhoLeads(msgspec.Struct, frozen=True, tag=True):
-    """Asks for a member that has said, after this question, that it leads."""
+    """Asks for a member that has confirmed, after this question was sent, that it is the leader."""
 
 
 class HasDatabase(msgspec.Struct, frozen=True, tag=True):
@@ -33,7 +33,7 @@ class HasDatabase(msgspec.Struct, frozen=True, tag=True):
 
 
 class LeaderHasBuild(msgspec.Struct, frozen=True, tag=True):
-    """Asks whether the leader's SQLite gives this row for `client.local_reads.library.BUILD_QUERY`."""
+    """Asks whether the leader's SQLite returns this row for `client.local_reads.library.BUILD_QUERY`."""
 
     row: tuple[str | int, ...]
 
@@ -42,9 +42,9 @@ Question = WhoLeads | HasDatabase | LeaderHasBuild
 
 
 class Hint(msgspec.Struct, frozen=True):
-    """Says yes to a question, for this epoch of this cluster.
+    """A positive answer to a question, valid for this epoch of this cluster.
 
-    The answer to `WhoLeads` also has the leader's raft name, and the address of each member that answers, by id.
+    The answer to `WhoLeads` also includes the leader's raft name, and the address of each responsive member by id.
     """
 
     cluster_uuid: str

@@ -1,4 +1,4 @@
-"""Who this node is, and what it knows about the other members: the values that `state.store` keeps in files. Pure."""
+"""This node's identity and its knowledge of other members: the values that `state.store` persists. No I/O."""
 
 from __future__ import annotations
 
@@ -26,8 +26,9 @@ def new_epoch(number: int, cluster_id: str = "") -> Epoch:
 class Tentative(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """Marks an epoch that its member has not announced (`dbaccessor.member.policy.tentative_epoch`).
 
-    `is_forced` says that the command had `--force`. `objection` is why the epoch is withdrawn for good, or "".
-    `first_number` is the epoch number of the first restore, if the same backup was restored again before it was used.
+    `is_forced` is true if the command was run with `--force`. `objection` is why the epoch was permanently withdrawn,
+    or "". `first_number` is the epoch number of the first restore, if the same backup was restored again before it was
+    used.
     """
 
     is_forced: bool = False
@@ -56,7 +57,7 @@ class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     superseded: Epoch | None = None
     log_ended_at: int = 0  # The index at which the log ended when this node was last forced to be the only member.
     tentative: Tentative | None = None
-    backup: str = ""  # The digest of the backup from which this node has begun its epoch.
+    backup: str = ""  # The digest of the backup that this node's epoch started from.
     schema: int = SCHEMA
 
     @property
@@ -78,7 +79,7 @@ class Known(msgspec.Struct, frozen=True, rename="kebab"):
 
 
 class Move(msgspec.Struct, frozen=True):
-    """A member answers at `address`, although controller.conf lists it at `listed`."""
+    """A member that responds at `address`, although controller.conf lists it at `listed`."""
 
     listed: str
     address: str
@@ -90,15 +91,15 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `generation` is the highest generation of controller.conf that this node accepted.
     - `recorded` is the highest generation that another member wrote into the database when it joined. `recorded_by` has
       the controllers that wrote this number, () if they are unknown.
-    - `role` is the last role of the present identity, "" if it never had one.
+    - `role` is the last role of the current identity, "" if it never had one.
     - `closed` is the last index in the raft log's closed segment files, kept to detect later that a file is missing.
     - `addresses` has the last known address for each controller id, also from old configurations.
     - `held` has the clusters whose data or identity this controller once had and gave up. The controller never
       bootstraps these clusters again.
-    - `foreign` are the listed controllers whose last answer showed the data of another cluster with the same name.
-    - `unheard` are the controllers that were added to the list while this node had data, and have not answered since.
+    - `foreign` are the listed controllers whose last response showed the data of another cluster with the same name.
+    - `unheard` are the controllers that were added to the list while this node had data, and have not responded since.
     - `moved` has the controllers that this node has followed to another address.
-    - `aliases` has the real id of each controller that is listed with its address as its id, but has another.
+    - `aliases` has the real id of each controller that is listed with its address in place of its id.
     """
 
     generation: int = 0
@@ -153,26 +154,27 @@ class DbState(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
         return state if state.cluster_uuid else None
 
     def same_cluster_shape(self, other: DbState | None) -> bool:
+        """Return whether the two reports are equal, ignoring the position in the log."""
         return other is not None and self == msgspec.structs.replace(
             other, last_index=self.last_index, last_term=self.last_term
         )
 
 
 def node_name(controller_id: str, dqlite_id: int) -> str:
-    """Return a node's raft name, which raft uses as its address. It has no IP, so membership survives a new IP."""
+    """Return a node's raft name, which raft uses as its address. It has no IP address, so a member can move."""
     return f"controller-{controller_id}-{dqlite_id}"
 
 
 def controller_of(name: str) -> str:
-    """Return the controller id in a raft name, or the text itself if it is no raft name."""
-    found = _NODE_NAME.fullmatch(name)
-    return found[1] if found else name
+    """Return the controller id in a raft name, or `name` itself if it is not a raft name."""
+    match = _NODE_NAME.fullmatch(name)
+    return match[1] if match else name
 
 
 def dqlite_id_of(name: str) -> int:
-    """Return the Dqlite id in a raft name, 0 if the text is no raft name."""
-    found = _NODE_NAME.fullmatch(name)
-    return int(found[2]) if found else 0
+    """Return the Dqlite id in a raft name, or 0 if `name` is not a raft name."""
+    match = _NODE_NAME.fullmatch(name)
+    return int(match[2]) if match else 0
 
 
 def merge_known(old: Iterable[Known], new: Iterable[Known]) -> tuple[Known, ...]:

@@ -1,6 +1,6 @@
-"""Decides which members controller.conf lists, with which ids and addresses. Pure.
+"""Decides which members controller.conf lists, with which ids and addresses. No I/O.
 
-`decide` merges all sources. Where they disagree about a member, the first row that applies counts:
+`decide` merges all sources. Where they disagree about a member, the first matching row wins:
 
     source                                          the member is
     ----------------------------------------------  -------------------------------------------------------------
@@ -15,9 +15,10 @@
 
 In the in-process mode, only rows 2, 3, 5 and 8 apply. The charm's list comes from Juju, and is never merged.
 
-Ids come before the table. A member that is listed without one takes its address as its id, and keeps that id wherever
-it moves. So a given id outranks a stored one, which outranks the address. A running member corrects the remaining
-guesses, and follows members that move (`dbaccessor.member.address_watch`). `corrected` applies what it has learned.
+Ids are resolved before the table is applied. A member that is listed without an id uses its address as its id, and
+keeps that id wherever it moves. An explicit id takes precedence over a stored one, which takes precedence over the
+address. A running member corrects the remaining guesses, and follows members that move
+(`dbaccessor.member.address_watch`). `corrected` applies what it has learned.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from dbaccessor.support.text import host_port
 
 
 class Stored(msgspec.Struct, frozen=True):
-    """What the state directory has: controller.conf, members.json and identity.json."""
+    """The contents of the state directory's controller.conf, members.json and identity.json."""
 
     written: ControllerConf | None
     learned: Members
@@ -42,7 +43,7 @@ class Stored(msgspec.Struct, frozen=True):
 
 
 class Arguments(msgspec.Struct, frozen=True, kw_only=True):
-    """What a standalone member was started with, and what it has heard since.
+    """What a standalone member was started with, and what it has learned since.
 
     - `members` has addresses by id. An entry that was given without an id has its address as its id.
     - `listed_id` is this member's key in `members`, and `local_id` is its real id (`stored_id`).
@@ -75,9 +76,9 @@ class MemberList(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def decide(given: Arguments | MemberList, stored: Stored) -> MemberList:
-    """Return the list for the next controller.conf. A list that this function has returned passes it unchanged.
+    """Return the list for the next controller.conf. Passing the result back in leaves it unchanged.
 
-    A standalone member gives its `Arguments`. An in-process member gives a complete `MemberList`.
+    A standalone member passes its `Arguments`. An in-process member passes a complete `MemberList`.
     """
     old = corrected(stored.written or ControllerConf(controller_id="", generation=0), stored.learned)
     if isinstance(given, Arguments):
@@ -117,74 +118,86 @@ def corrected(written: ControllerConf, learned: Members) -> ControllerConf:
 def stored_id(address: str, members: Collection[str], written: ControllerConf | None, identity: Identity | None) -> str:
     """Return the id of the local member, which `members` lists only by this address."""
     source = written or identity
-    # If the stored id is listed as another member, the directories are probably mixed up. `ownconf.write` says so.
+    # If the stored id is listed as another member, the directories are probably mixed up. `ownconf.write` reports that.
     if source is None or source.controller_id in members:
         return address
     return source.controller_id
 
 
-def _assign_ids(given: Arguments, stored: Stored, old: ControllerConf) -> tuple[MemberList, int]:
+def _assign_ids(arguments: Arguments, stored: Stored, old: ControllerConf) -> tuple[MemberList, int]:
     """Return the arguments with stored ids in place of addresses, and how many entries without an id are new."""
-    as_written = stored.written.db_bind_addresses if stored.written else {}
-    known = old.db_bind_addresses
-    id_at = stored.learned.aliases | {address: i for i, address in (*as_written.items(), *known.items())}
-    departed = frozenset(entry if entry in known else id_at.get(entry, entry) for entry in given.departed)
-    others = {i: address for i, address in given.members.items() if i != given.listed_id}
+    written_addresses = stored.written.db_bind_addresses if stored.written else {}
+    old_addresses = old.db_bind_addresses
+    id_by_address = stored.learned.aliases | {
+        address: i for i, address in (*written_addresses.items(), *old_addresses.items())
+    }
+    departed = frozenset(
+        entry if entry in old_addresses else id_by_address.get(entry, entry) for entry in arguments.departed
+    )
+    others = {i: address for i, address in arguments.members.items() if i != arguments.listed_id}
     addresses = {i: address for i, address in others.items() if i != address}
-    addresses[given.local_id] = given.members[given.listed_id]
-    new = set()
+    addresses[arguments.local_id] = arguments.members[arguments.listed_id]
+    new_ids = set()
     for address in (address for i, address in others.items() if i == address):
-        member = id_at.get(address, address)
-        if member in addresses or member in given.members or member in departed:
+        member = id_by_address.get(address, address)
+        if member in addresses or member in arguments.members or member in departed:
             member = address
         addresses[member] = address
-        if member not in known:
-            new.add(member)
-    return MemberList(addresses=addresses, departed=departed), len(new)
+        if member not in old_addresses:
+            new_ids.add(member)
+    return MemberList(addresses=addresses, departed=departed), len(new_ids)
 
 
 def _keep_omitted(
-    listed: MemberList, new_addresses: int, given: Arguments, learned: Members, old: ControllerConf
+    listed: MemberList, new_addresses: int, arguments: Arguments, learned: Members, old: ControllerConf
 ) -> MemberList:
     """Apply rows 6 and 7 to the entries of the old file that the arguments omit.
 
-    An entry without a known node may be a typo, or a member that has joined while this one was down. While it is
-    listed, it keeps this node from becoming the single member.
+    An entry without a known node may be a typo, or a member that joined while this one was down. While it is listed, it
+    prevents this node from becoming the only member.
     """
-    named = listed.departed.union(listed.addresses)
-    omitted = {i: address for i, address in old.db_bind_addresses.items() if i not in named}
+    mentioned_ids = listed.departed.union(listed.addresses)
+    omitted = {i: address for i, address in old.db_bind_addresses.items() if i not in mentioned_ids}
     displaced = {i for i, address in omitted.items() if address in listed.addresses.values()}
-    commanded = set(old.changes.members if old.changes else ())
-    doubtful = omitted.keys() - {node.controller_id for node in learned.known} - commanded
-    # No member joins a cluster of one without its knowledge. And that one may not start beside a silent entry.
-    is_single_member = {node.controller_id for node in learned.known if not node.dropped} == {given.local_id}
-    forgotten = {i for i in doubtful if is_single_member or i in given.nodeless or i in displaced}
+    commanded_ids = set(old.changes.members if old.changes else ())
+    without_node = omitted.keys() - {node.controller_id for node in learned.known} - commanded_ids
+    # No member can join a one-node cluster without its knowledge, and that node may not start while an unresponsive
+    # entry is listed.
+    is_single_member = {node.controller_id for node in learned.known if not node.dropped} == {arguments.local_id}
+    forgotten = {i for i in without_node if is_single_member or i in arguments.nodeless or i in displaced}
 
-    # Each new address may be that of an omitted member. The member stays listed until an answer shows where it is.
-    maybe_moved = omitted.keys() - doubtful - displaced
+    # Each new address may be that of an omitted member. The member stays listed until a response shows where it is.
+    maybe_moved = omitted.keys() - without_node - displaced
     # At the next start those addresses are no longer new, and the same arguments must still be accepted.
     kept_before = maybe_moved.intersection(old.kept or ())
     moved = maybe_moved if len(maybe_moved - kept_before) <= new_addresses else kept_before
 
-    kept = moved | (doubtful - forgotten)
+    kept = moved | (without_node - forgotten)
     addresses = listed.addresses | {i: address for i, address in omitted.items() if i in kept}
-    return replace(listed, addresses=addresses, kept=frozenset(kept - commanded), forgotten=frozenset(forgotten))
+    return replace(listed, addresses=addresses, kept=frozenset(kept - commanded_ids), forgotten=frozenset(forgotten))
 
 
-def _changes_in_force(given: Arguments, stored: Stored, old: ControllerConf) -> Changes:
-    """Return the commands that count for the data in the state directory."""
-    changes = given.news or old.changes or Changes()
+def _changes_in_force(arguments: Arguments, stored: Stored, old: ControllerConf) -> Changes:
+    """Return the commands that apply to the data in the state directory."""
+    changes = arguments.news or old.changes or Changes()
     identity = stored.identity
     if identity is None:
         return changes
     if changes.cluster_id != (identity.superseded or identity.epoch).cluster_id:
-        return Changes()  # The directory has become another cluster's, as after `restore --new-cluster`.
-    local = changes.members.get(given.local_id)
+        return Changes()  # The directory now belongs to another cluster, as after `restore --new-cluster`.
+    local_change = changes.members.get(arguments.local_id)
     is_single_member = [node.name for node in stored.learned.known if not node.dropped] == [identity.name]
-    if local is not None and local.removed and local.epoch < identity.epoch.number and is_single_member:
+    if (
+        local_change is not None
+        and local_change.removed
+        and local_change.epoch < identity.epoch.number
+        and is_single_member
+    ):
         # An operator has recovered or restored the cluster on this member since. No other member has its data.
-        back = Change(local.number + 1, given.members[given.listed_id], epoch=identity.epoch.number)
-        return Changes(changes.cluster_id, {**changes.members, given.local_id: back})
+        readmission = Change(
+            local_change.number + 1, arguments.members[arguments.listed_id], epoch=identity.epoch.number
+        )
+        return Changes(changes.cluster_id, {**changes.members, arguments.local_id: readmission})
     return changes
 
 
@@ -193,7 +206,7 @@ def _apply_commands(
 ) -> MemberList:
     """Apply rows 1 and 4: the removals, and then the additions."""
 
-    def place(address: str) -> str:
+    def normalize(address: str) -> str:
         return host_port.comparable(address, old.dqlite_port)
 
     applied = old.changes.members if old.changes else {}
@@ -202,8 +215,8 @@ def _apply_commands(
     guesses = {i for i, address in listed.addresses.items() if i == address} - nodes - changes.members.keys()
 
     removed = {i: change.address for i, change in changes.members.items() if change.removed}
-    vacated = {place(address) for address in removed.values() if address}
-    dropped = removed.keys() | {guess for guess in guesses if place(guess) in vacated}
+    vacated = {normalize(address) for address in removed.values() if address}
+    dropped = removed.keys() | {guess for guess in guesses if normalize(guess) in vacated}
     addresses = {i: address for i, address in listed.addresses.items() if i not in dropped}
     no_longer_commanded = {learned.aliases.get(i, i) for i in applied if i not in changes.members}
     departed = {*listed.departed, *removed, *no_longer_commanded}
@@ -215,17 +228,17 @@ def _apply_commands(
             continue
         is_applied = applied.get(given_id) == change
         if is_applied and member in old.departed:
-            continue  # A member that `departed` has once named stays out when the argument no longer names it.
+            continue  # Once `departed` has named a member, it stays out even if the argument no longer names it.
         address = old.db_bind_addresses.get(member, change.address) if is_applied else change.address
-        taken = {**addresses, local_id: listed.addresses[local_id]}
-        owner = next((i for i in taken if place(taken[i]) == place(address)), None)
+        used_addresses = {**addresses, local_id: listed.addresses[local_id]}
+        owner = next((i for i in used_addresses if normalize(used_addresses[i]) == normalize(address)), None)
         if owner is None or owner in guesses:
             addresses = {i: addresses[i] for i in addresses if i != owner}
             addresses[member] = address
         elif member in old.db_bind_addresses and member not in nodes:
-            departed.add(member)  # It never came. For a member with a node, `ownconf.write` asks for the new address.
+            departed.add(member)  # It never joined. For a member with a node, `ownconf.write` asks for the new address.
 
-    # An address that has stood in for an id is no member that has departed.
+    # An address that was only a placeholder for an id does not count as a departed member.
     forgotten = listed.forgotten | (listed.addresses.keys() - addresses.keys())
     return replace(
         listed, addresses=addresses, departed=frozenset(departed), changes=changes, forgotten=frozenset(forgotten)

@@ -1,4 +1,4 @@
-"""Reads what a state directory says about its member. Clients need only this; `store` also writes."""
+"""Read-only access to a state directory, which is all that clients need. `store` adds writing."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ class StateReader:
         self._reported: set[str] = set()
 
     def identity(self) -> Identity | None:
-        """Return who this node is, None if it is in no cluster.
+        """Return this node's identity, or None if it is not in a cluster.
 
         If identity.json is missing, build the identity from db-state.json and the data directory's marker. This
         identity has no fingerprint, so the data counts as a copy.
         """
-        found = self._load(IDENTITY, Identity)
-        if found is not None or (state := self.db_state()) is None or (dqlite_id := self.marked_id()) is None:
-            return found
+        identity = self._load(IDENTITY, Identity)
+        if identity is not None or (state := self.db_state()) is None or (dqlite_id := self.marked_id()) is None:
+            return identity
         return Identity(
             cluster_uuid=state.cluster_uuid,
             controller_id=state.controller_id,

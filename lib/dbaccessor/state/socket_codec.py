@@ -45,12 +45,12 @@ def encode_reply(message: object) -> bytes:
 
 
 def send_line(stream: socket.socket, message: object) -> None:
-    """Send one message. Raises OSError, also in a program that SIGPIPE would end."""
+    """Send one message. Raises OSError instead of triggering SIGPIPE."""
     stream.sendall(encode_line(message), socket.MSG_NOSIGNAL)
 
 
 def receive_lines(stream: socket.socket) -> Iterator[bytes]:
-    """Yield each complete line until the connection ends. Raises OSError."""
+    """Yield each complete line until the connection closes. Raises OSError."""
     rest = b""
     for part in _receive(stream):
         *lines, rest = (rest + part).split(b"\n")
@@ -58,7 +58,7 @@ def receive_lines(stream: socket.socket) -> Iterator[bytes]:
 
 
 def receive_reply(stream: socket.socket) -> bytes:
-    """Return all that arrives until the connection ends. Raises OSError."""
+    """Return everything received until the connection closes. Raises OSError."""
     return b"".join(_receive(stream))
 
 

@@ -11,7 +11,7 @@ from typing import Final
 
 from dbaccessor.state import socket_codec, unix_sockets
 
-# A caller may be frozen, as in a debugger. These two limits keep it from holding the member up.
+# A caller may be frozen, for example in a debugger. These two limits prevent it from blocking the member.
 _FIRST_LINE_SECONDS: Final = 5.0
 _MAX_UNREAD_BYTES: Final = 1 << 20
 
@@ -28,11 +28,11 @@ class Caller:
         return await self._reader.readline()
 
     async def read_first_line(self) -> bytes:
-        """Do what `read_line` does, but raise TimeoutError if the caller stays silent."""
+        """Like `read_line`, but raise TimeoutError if the caller sends nothing."""
         return await asyncio.wait_for(self.read_line(), _FIRST_LINE_SECONDS)
 
     def send_line(self, message: object) -> bool:
-        """Send a message without waiting. Return False if the caller has gone, or has too much left to read."""
+        """Send a message without waiting. Return False if the caller has disconnected or has too much unread data."""
         if self._writer.is_closing() or self._writer.transport.get_write_buffer_size() > _MAX_UNREAD_BYTES:
             return False
         self._writer.write(socket_codec.encode_line(message))
@@ -54,7 +54,7 @@ async def start(listener: socket.socket, handle: Handler) -> asyncio.Server:
     """Run `handle` for each caller until the server is closed. The handler decides when to close its connection."""
 
     async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # Some versions of asyncio log an error for a handler that the loop's end has cancelled.
+        # Some asyncio versions log an error if a handler is cancelled when the loop shuts down.
         with contextlib.suppress(asyncio.CancelledError):
             await handle(Caller(reader, writer))
 

@@ -1,4 +1,4 @@
-"""Records which SQLite has used a state directory, for a later fallback to the machine's libdqlite.
+"""Records which SQLite version has used a state directory, in case of a later fallback to the system's libdqlite.
 
 A schema may use SQL that only the engine's SQLite knows. An older SQLite could not open that database.
 """
@@ -26,8 +26,8 @@ def check(state_dir: Path) -> None:
 
 
 def record(state_dir: Path) -> None:
-    """Note the version of the engine's SQLite. Hold the directory's lock."""
+    """Record the engine's SQLite version. The caller must hold the directory's lock."""
     library = native.load()
     if library.has_pinned_sqlite:
-        with contextlib.suppress(OSError):  # A member with a full disk must start, to say so in its status.
+        with contextlib.suppress(OSError):  # A member with a full disk must still start, to report that in its status.
             files.replace(state_dir / FILE, b"%d\n" % library.c.sqlite3_libversion_number())

@@ -1,7 +1,7 @@
 """Finds out whether the machine has rebooted since the node was last allowed to start.
 
-The start permit is an empty file below /run, which every boot empties. A hook of the charm creates it, and so does this
-module once the node runs. `dbaccessor.member.policy.after_reboot` decides what a node without a permit waits for.
+The start permit is an empty file below /run, which every boot empties. A charm hook creates it, and so does this module
+once the node runs. `dbaccessor.member.policy.after_reboot` decides what a node without a permit waits for.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Asks an embedded member on this machine for its status. `dbaccessor.accessor` answers."""
+"""Requests the status of an embedded member on this machine. `dbaccessor.accessor` is the server."""
 
 from __future__ import annotations
 

@@ -33,8 +33,9 @@ class Store(StateReader):
         super().__init__(state_dir)
         self.staging_dir = state_dir / STAGING
         self.unpacked_dir = state_dir / UNPACKED
-        # A directory that is deleted or moved under a running node must not come back with a part of its files.
-        self._may_create = not os.path.exists(state_dir)  # noqa: PTH110  # This one never raises.
+        # If the directory is deleted or moved under a running node, it must not be recreated with only some of its
+        # files.
+        self._may_create = not os.path.exists(state_dir)  # noqa: PTH110  # Unlike Path.exists, it never raises.
 
     def save_identity(self, identity: Identity) -> None:
         self._save(IDENTITY, identity)
@@ -55,7 +56,7 @@ class Store(StateReader):
         self._remove(DB_STATE)
 
     def forget_identity(self, cluster_uuid: str) -> None:
-        """Remove the identity, and what the charm was told about it, so that this node starts anew.
+        """Remove the identity and the report to the charm, so that this node starts from scratch.
 
         The identity's cluster (or `cluster_uuid`, if there is no identity) is first added to `Members.held`. The
         recorded role is cleared too, because the next identity begins without a vote and without a log.
@@ -64,9 +65,9 @@ class Store(StateReader):
         members = self.members()
         cluster = identity.cluster_uuid if identity is not None else cluster_uuid
         held = tuple(dict.fromkeys((*members.held, cluster)))
-        without = msgspec.structs.replace(members, role="", closed=0, held=held, foreign=(), unheard=())
-        if without != members:
-            self.save_members(without)
+        reset_members = msgspec.structs.replace(members, role="", closed=0, held=held, foreign=(), unheard=())
+        if reset_members != members:
+            self.save_members(reset_members)
         self._remove(DB_STATE)
         self._remove(IDENTITY)
 
@@ -79,6 +80,7 @@ class Store(StateReader):
         return self.fingerprint()
 
     def mark(self, dqlite_id: int, directory: Path | None = None) -> None:
+        """Write the marker that records which Dqlite id a data directory belongs to."""
         files.replace((directory or self.data_dir) / MARKER, f"{dqlite_id}\n".encode())
 
     def has_files(self) -> bool:
@@ -103,7 +105,7 @@ class Store(StateReader):
         return self.marked_id() is None or not node_dir.same_directory(identity.fingerprint, self.fingerprint())
 
     def missing_entries(self) -> str | None:
-        """Describe the log entries lost with a missing segment file, None if none.
+        """Describe the log entries that were lost with a missing segment file, or return None.
 
         libdqlite does not notice the loss.
         """
@@ -129,10 +131,10 @@ class Store(StateReader):
     def make_staging(self) -> Path:
         """Create the empty directory in which the next data directory is built."""
         self._delete(self.unpacked_dir)
-        return self._make_anew(self.staging_dir)
+        return self._recreate(self.staging_dir)
 
     def make_unpacked(self) -> Path:
-        return self._make_anew(self.unpacked_dir)
+        return self._recreate(self.unpacked_dir)
 
     def delete_staging(self) -> None:
         self._delete(self.unpacked_dir)
@@ -156,7 +158,7 @@ class Store(StateReader):
     def replace_with_staging(self, identity: Identity) -> Identity:
         """Replace the data directory by the staged one, which becomes the data of `identity`. Return the new identity.
 
-        If the process is killed meanwhile, the next start finds an identity without its data, and joins anew.
+        If the process is killed meanwhile, the next start finds an identity without its data, and rejoins.
         """
         self.mark(identity.dqlite_id, self.staging_dir)
         node_dir.sync_tree(self.staging_dir)
@@ -168,7 +170,7 @@ class Store(StateReader):
         self.delete_staging()
         return identity
 
-    def _make_anew(self, directory: Path) -> Path:
+    def _recreate(self, directory: Path) -> Path:
         self._delete(directory)
         directory.mkdir(mode=0o700, parents=self._may_create)
         return directory

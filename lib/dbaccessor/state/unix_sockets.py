@@ -11,7 +11,7 @@ from pathlib import Path
 
 @contextlib.contextmanager
 def listening(state_dir: Path, name: str, kind: int = socket.SOCK_STREAM) -> Iterator[socket.socket]:
-    """Yield a listener that only this user and root reach. The caller must own the directory. Raises OSError."""
+    """Yield a listener that only this user and root can reach. The caller must own the directory. Raises OSError."""
     # The short path stays valid for the whole block, because asyncio looks it up again, from Python 3.13 on.
     with _short_path(state_dir, name) as path, socket.socket(socket.AF_UNIX, kind) as listener:
         Path(path).unlink(missing_ok=True)

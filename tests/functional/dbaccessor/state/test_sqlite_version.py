@@ -1,4 +1,4 @@
-"""A fallback to the machine's libdqlite never puts an older SQLite under data of the engine."""
+"""A fallback to the system's libdqlite never opens the engine's data with an older SQLite."""
 
 import asyncio
 

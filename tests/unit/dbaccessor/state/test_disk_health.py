@@ -49,7 +49,7 @@ def test_failed_write_is_a_fault_until_a_write_succeeds(tmp_path, monkeypatch):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_lack_of_file_descriptors_is_no_fault_of_the_disk(tmp_path, monkeypatch):
+def test_running_out_of_file_descriptors_is_not_a_disk_fault(tmp_path, monkeypatch):
     disk, calls = Disk(tmp_path), failing_with(monkeypatch, errno.EMFILE)
 
     poll_until(disk, lambda: len(calls) > 1)
@@ -70,7 +70,7 @@ def test_a_write_that_hangs_is_a_fault_and_blocks_one_thread_only(tmp_path, monk
     poll_until(disk, lambda: disk.fault is None)
 
 
-def test_retry_after_a_failed_write_waits_until_the_disk_takes_writes(tmp_path, monkeypatch):
+def test_retry_after_a_failed_write_waits_until_the_disk_accepts_writes(tmp_path, monkeypatch):
     now = 0.0
     disk = Disk(tmp_path, lambda: now)
     disk.record_failure("write: i/o error")

@@ -1,4 +1,4 @@
-"""The table of precedence, and what holds for every list in seeded sequences of restarts."""
+"""The precedence table, and invariants that hold for every list in seeded sequences of restarts."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def stored(others=(), nodes=(), **keys) -> Stored:
         pytest.param(MemberList(addresses={"a": A}), stored({"b": B}), {"missing"}, id="8 in-process"),
     ],
 )
-def test_first_row_that_applies_counts(given: Arguments | MemberList, old: Stored, fields: set[str]):
+def test_first_matching_row_wins(given: Arguments | MemberList, old: Stored, fields: set[str]):
     listed = member_list.decide(given, old)
 
     assert {name for name in ("addresses", "departed", "kept", "missing") if "b" in getattr(listed, name)} == fields

@@ -1,4 +1,4 @@
-"""The file that says whether a node was allowed to start since the last boot."""
+"""The file that records whether a node has been allowed to start since the last boot."""
 
 from __future__ import annotations
 

@@ -120,7 +120,7 @@ def test_marked_id_is_none_for_a_malformed_marker(store, content):
     assert store.marked_id() is None
 
 
-def test_marked_id_sees_a_replaced_or_deleted_marker_at_once(store):
+def test_marked_id_sees_a_replaced_or_deleted_marker_immediately(store):
     store.make_data_dir(7)
     store.mark(8)
     assert store.marked_id() == 8
