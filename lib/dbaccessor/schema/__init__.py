@@ -1,4 +1,4 @@
-"""Numbered schema patches, as programs import them. The files here are the patches of the `controller` database."""
+"""The public API for numbered schema patches. The SQL files here are the `controller` database's patches."""
 
 from dbaccessor.client.aio.schema import Patch, apply, load, parse
 

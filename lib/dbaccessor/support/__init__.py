@@ -1,1 +1,1 @@
-"""Files, text, decoding and signals: code that every layer uses, and that knows nothing of Dqlite."""
+"""File, text, decoding and signal utilities that every layer uses, and that do not depend on Dqlite."""

@@ -1,4 +1,4 @@
-"""Warnings about library versions that a member can run on, but should not. Pure."""
+"""Warnings about library versions that a member can run on, but should not. No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs a blocking call for a coroutine, also in a function of `atexit`, when no executor accepts work any more."""
+"""Runs a blocking call from a coroutine, even in an `atexit` handler, when executors no longer accept work."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from typing import Final, TypeVar
 
 _T = TypeVar("_T")
 
-# Only after these refusals is it certain that the executor has not queued the work.
-_REFUSALS_AT_EXIT: Final = ("cannot schedule new futures after interpreter shutdown", "can't register atexit")
+# Only these errors guarantee that the executor has not queued the work.
+_SHUTDOWN_ERRORS: Final = ("cannot schedule new futures after interpreter shutdown", "can't register atexit")
 
 
 async def call(work: Callable[[], _T], executor: Executor | None = None) -> _T:
@@ -20,7 +20,7 @@ async def call(work: Callable[[], _T], executor: Executor | None = None) -> _T:
     try:
         result = asyncio.get_running_loop().run_in_executor(executor, context.run, work)
     except RuntimeError as error:
-        if not str(error).startswith(_REFUSALS_AT_EXIT):
+        if not str(error).startswith(_SHUTDOWN_ERRORS):
             raise
     else:
         return await result

@@ -1,7 +1,7 @@
-"""Decodes JSON into typed values, safely in several threads at once.
+"""Decodes JSON into typed values, safely across threads.
 
 msgspec analyses a Struct when it first decodes one, and lets other threads run meanwhile. If another thread decodes the
-same Struct at that moment, it reads fields that do not exist yet, and the process ends (SIGSEGV; msgspec 0.22.0). So
+same Struct at that moment, it reads fields that do not exist yet, and the process crashes (SIGSEGV; msgspec 0.22.0). So
 this module analyses one type at a time, and no thread decodes a type before its analysis is done. All code that may run
 concurrently with the network proxy's thread must decode with these functions. ruff checks this rule (TID251).
 """
@@ -22,7 +22,10 @@ _decoders: dict[Any, msgspec.json.Decoder[Any]] = {}
 
 
 def from_json(text: bytes | str, kind: type[_T]) -> _T:
-    """Return the value in `text`. Raises msgspec.DecodeError, also for text that is not UTF-8 or nested too deeply."""
+    """Return the value in `text`.
+
+    Raises msgspec.DecodeError, including for text that is not UTF-8 or nested too deeply.
+    """
     decoder: msgspec.json.Decoder[_T] = _decoders.get(kind) or _prepare(kind)
     try:
         return decoder.decode(text)

@@ -1,4 +1,4 @@
-"""Replaces files atomically and durably: a reader finds the old content or the new, also after a power failure."""
+"""Replaces files atomically and durably: a reader sees either the old or the new content, even after a power loss."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import IO
 
 
 def holds(path: Path, content: bytes, *, mode: int = 0o600) -> bool:
-    """Return whether `replace` with the same arguments would change nothing."""
+    """Return whether the file already has this content and mode."""
     try:
         return stat.S_IMODE(path.stat().st_mode) == mode and path.read_bytes() == content
     except FileNotFoundError:
@@ -22,16 +22,16 @@ def holds(path: Path, content: bytes, *, mode: int = 0o600) -> bool:
 def stamp(path: Path) -> tuple[int, ...]:
     """Return a value that changes when the file is replaced, written or given another mode; () if there is no file."""
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError:
         return ()
-    return found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
 def replace(path: Path, content: bytes, *, mode: int = 0o600) -> bool:
     """Replace the content and the mode of `path`. Return whether anything changed. Raises OSError.
 
-    After an error, the file has its old content, or its new content if only the sync of the folder failed.
+    After an error, the file has its old content, or its new content if only the directory sync failed.
     """
     if holds(path, content, mode=mode):
         return False
@@ -63,7 +63,7 @@ def replacing(path: Path, *, mode: int = 0o600, temporary: Path | None = None) -
 
 
 def sync(path: Path) -> None:
-    """Wait until the content of a file, or the names in a folder, are on the disk."""
+    """Flush a file's content, or a directory's entries, to disk."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -72,8 +72,8 @@ def sync(path: Path) -> None:
 
 
 def begin_writing(descriptor: int) -> None:
-    """Let the kernel begin to write a file's data to the disk, and return at once.
+    """Start writing a file's data to disk, without waiting for it to finish.
 
-    If the kernel writes a large file only when the file is synced, all other writes on that disk wait for seconds.
+    If the kernel only writes a large file when it is synced, all other writes to that disk stall for seconds.
     """
     os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)

@@ -1,7 +1,7 @@
 """Lets the client cope with an exception that a signal handler raises in the middle of a call.
 
-Python runs a handler when a function begins, after a call into C, and in each turn of a loop. So its exception can
-arrive almost anywhere, and have any class. docs/contribute/client-internals.md has the client's rules.
+Python runs a handler when a function begins, after a call into C, and on each loop iteration. So its exception can
+arrive almost anywhere, and have any class. docs/contribute/client-internals.md describes the client's rules.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any, Final
 
-# These have no signal handler that raises. Skipping their frames keeps an ordinary error cheap.
+# These packages have no signal handlers that raise. Skipping their frames keeps ordinary errors cheap.
 _LIBRARIES: Final = ("dbaccessor.", "gevent.", "socket.", "ssl.")
 
 
@@ -29,7 +29,7 @@ def is_from_handler(error: BaseException) -> bool:
 
 
 def pass_on(error: BaseException) -> None:
-    """Raise `error` again if it is a signal handler's. Call this first in an `except` for a built-in class."""
+    """Re-raise `error` if a signal handler raised it. Call this first in any `except` clause for a built-in class."""
     if is_from_handler(error):
         raise error
 
@@ -47,7 +47,7 @@ def _is_handler(frame: FrameType, caller: FrameType) -> bool:
 
 
 class GuardedExit:
-    """A decorator for `__exit__`. If that method raises, it runs the cleanup that `__enter__` has passed to `guard`.
+    """A decorator for `__exit__` that runs the cleanup passed to `guard` by `__enter__`, if `__exit__` raises.
 
     No `try` in the method can do this, because a signal handler may raise before its first line. But a `with` statement
     looks `__exit__` up just before it calls `__enter__`, and drops it when the statement ends. So each lookup yields a
@@ -69,7 +69,7 @@ _looked_up = threading.local()
 
 
 def guard(manager: object, cleanup: Callable[[], None]) -> None:
-    """Run `cleanup` if the `with` statement that now enters `manager` ends before its `GuardedExit` has returned."""
+    """Run `cleanup` if the `with` statement that is entering `manager` ends before its `GuardedExit` has returned."""
     reference = vars(_looked_up).pop("exit", None)
     if reference is not None and (bound := reference()) is not None:
         _, owner, cleanups = bound.args
@@ -78,10 +78,10 @@ def guard(manager: object, cleanup: Callable[[], None]) -> None:
 
 
 def _exit(
-    method: Callable[..., Any], manager: object, cleanups: dict[object, Callable[[], None]], *failure: Any
+    method: Callable[..., Any], manager: object, cleanups: dict[object, Callable[[], None]], *exc_info: Any
 ) -> Any:
     try:
-        result = method(manager, *failure)
+        result = method(manager, *exc_info)
     except BaseException:
         # The weak reference would do this too, but Python discards an exception that arrives in its callback.
         for cleanup in cleanups.values():

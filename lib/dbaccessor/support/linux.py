@@ -1,6 +1,6 @@
 """The Linux calls that `os` and `signal` lack if Python was built for an old glibc, as conda's is.
 
-Each raises OSError, and a child program inherits none of the descriptors.
+Each raises OSError on failure. Child processes do not inherit the descriptors.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def pidfd_open(pid: int) -> int:
-    """Return a descriptor that becomes readable when the process has ended."""
+    """Return a descriptor that becomes readable when the process exits."""
     return _syscall(_SYS_PIDFD_OPEN, pid, 0)
 
 

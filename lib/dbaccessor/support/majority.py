@@ -1,6 +1,6 @@
-"""The size of a majority. It imports nothing, so that the charm and the status can use it as well as the member."""
+"""Computes the size of a majority. It has no imports, so that the charm and the status can use it too."""
 
 
 def quorum(voters: int) -> int:
-    """Return how many of so many voters are a majority."""
+    """Return the smallest majority of `voters`."""
     return voters // 2 + 1

@@ -1,4 +1,4 @@
-"""Sorts controller ids, and names that contain numbers, as a person counts: 2 before 10."""
+"""Sorts controller ids, and other names that contain numbers, in natural order: 2 before 10."""
 
 from __future__ import annotations
 

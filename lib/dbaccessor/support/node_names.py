@@ -1,4 +1,4 @@
-"""Shortens raft's names of nodes in messages. Jobs import this module, so it uses only the standard library."""
+"""Shortens raft node names in messages. Jobs import this module, so it uses only the standard library."""
 
 from __future__ import annotations
 

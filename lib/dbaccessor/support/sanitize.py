@@ -1,4 +1,4 @@
-"""Turns text from outside into one harmless line, before it is logged, printed, or put into a status."""
+"""Turns untrusted text into one harmless line before it is logged, printed or shown in a status."""
 
 from __future__ import annotations
 

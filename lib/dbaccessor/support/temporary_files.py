@@ -13,28 +13,28 @@ from pathlib import Path
 def fall_back_to(state_dir: Path) -> Path | None:
     """Let `tempfile` and Python's SQLite use the state directory if the machine has no place for temporary files.
 
-    Return the chosen folder, or None if nothing has changed. SQLITE_TMPDIR comes first, and a state directory that does
-    not exist yet stands for its parent.
+    Return the chosen directory, or None if nothing has changed. SQLITE_TMPDIR takes precedence. If the state directory
+    does not exist yet, its nearest writable parent is used.
     """
     if _first_writable((os.environ.get("TMPDIR"), "/var/tmp", "/tmp")):
         return None
-    folder = _first_writable((os.environ.get("SQLITE_TMPDIR"), state_dir, *state_dir.absolute().parents))
-    if folder is None:
+    directory = _first_writable((os.environ.get("SQLITE_TMPDIR"), state_dir, *state_dir.absolute().parents))
+    if directory is None:
         return None
     try:
         tempfile.gettempdir()
     except FileNotFoundError:
-        tempfile.tempdir = str(folder)
+        tempfile.tempdir = str(directory)
     with contextlib.closing(sqlite3.connect(":memory:")) as connection:
-        connection.execute(pragma(folder))
-    return folder
+        connection.execute(pragma(directory))
+    return directory
 
 
 def pragma(folder: Path) -> str:
-    """Return the statement that sets the folder for all connections. SQLite reads SQLITE_TMPDIR only at its start."""
+    """Return the statement that sets the directory for all connections. SQLite only reads SQLITE_TMPDIR at startup."""
     literal = str(folder).replace("'", "''")
     return f"PRAGMA temp_store_directory = '{literal}'"
 
 
-def _first_writable(folders: Iterable[str | Path | None]) -> Path | None:
-    return next((Path(each).absolute() for each in folders if each and os.access(each, os.W_OK | os.X_OK)), None)
+def _first_writable(directories: Iterable[str | Path | None]) -> Path | None:
+    return next((Path(path).absolute() for path in directories if path and os.access(path, os.W_OK | os.X_OK)), None)

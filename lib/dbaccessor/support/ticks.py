@@ -1,11 +1,10 @@
-"""Aligns periodic work to common moments, so that an idle process wakes up as rarely as possible.
+"""Aligns periodic work to shared ticks, so that an idle process wakes up as rarely as possible.
 
-A controller checks a dozen things once or a few times a second. Each separate check wakes a processor with cold caches,
-and a request that arrives meanwhile must wait. Many checks at one moment cost little more than one. These moments
-differ from machine to machine, because each counts them from its own boot. So the controllers do not all query the
-leader at once.
+A controller checks a dozen things once or a few times a second. Each separate check wakes a CPU with cold caches, and
+delays any request that arrives meanwhile. Many checks on the same tick cost little more than one. Each machine counts
+ticks from its own boot, so the controllers do not all query the leader at the same time.
 
-Choose a multiple of 0.25 s as the period. Any other period adds moments at which the process wakes up.
+Choose a multiple of 0.25 s as the period. Any other period adds wakeups.
 """
 
 from __future__ import annotations
@@ -14,13 +13,13 @@ import asyncio
 import contextlib
 
 # Skip a tick that is less than this fraction of the period away, because the caller has only just done its work.
-_NEAREST = 0.1
+_MIN_GAP_FRACTION = 0.1
 
 
 def following(now: float, seconds: float) -> float:
     """Return the next multiple of `seconds` after `now`, skipping one that is less than a tenth of `seconds` away."""
     tick = (now // seconds + 1) * seconds
-    return tick if tick - now >= _NEAREST * seconds else tick + seconds
+    return tick if tick - now >= _MIN_GAP_FRACTION * seconds else tick + seconds
 
 
 async def next_tick(seconds: float, urgent: asyncio.Event | None = None) -> None:

@@ -1,4 +1,4 @@
-"""Adjusts asyncio's connections: how they end, and how much memory they take."""
+"""Utilities for asyncio connections: closing them, detecting dead peers, and reducing their memory use."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _TLS_BUFFER_BYTES = 16 * 1024
 
 
 def abort(transport: asyncio.WriteTransport) -> None:
-    """Close a connection at once, without waiting for unsent bytes. It may be closed already."""
+    """Close a connection immediately, without flushing unsent bytes. It may already be closed."""
     # In Python 3.11, abort() raises AttributeError if a TLS transport was closed twice, and if a transport has closed
     # itself with bytes left to send.
     with contextlib.suppress(AttributeError):
@@ -19,7 +19,7 @@ def abort(transport: asyncio.WriteTransport) -> None:
 
 
 def stop_sending(descriptor: int) -> None:
-    """Shut down the sending half of a connection, also in processes that have inherited it. It may be closed already.
+    """Shut down a connection's sending half, including in processes that inherited it. It may already be closed.
 
     This takes a descriptor, because the sockets of uvloop's transports refuse `shutdown`.
     """
@@ -32,7 +32,7 @@ def stop_sending(descriptor: int) -> None:
 
 
 def end_if_silent(stream: socket.socket, seconds: int) -> None:
-    """Let the kernel end this TCP connection if the other machine is silent for this long."""
+    """Make the kernel close this TCP connection if the peer is silent for this long."""
     stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 1)
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)

@@ -1,1 +1,1 @@
-"""Reads the text that people give us, however their editors and mail programs have saved it."""
+"""Parses user-supplied text, however an editor or mail program has saved it."""

@@ -19,11 +19,11 @@ _PARTS: Final = re.compile(r"(?:\[([^]]*:[^]]*)]|([^:]*))(?::([0-9]{1,5}))?")
 
 
 class BadAddress(ValueError):
-    """The message quotes the text, and says which forms are allowed."""
+    """An address cannot be parsed. The message quotes the text and lists the allowed forms."""
 
 
 class HostPort(NamedTuple):
-    """`port` is None if the cluster's common port applies. `str` returns the one spelling that we store."""
+    """A parsed address. `port` is None if the cluster's common port applies. `str` returns the canonical form."""
 
     host: str
     port: int | None = None
@@ -54,7 +54,7 @@ class HostPort(NamedTuple):
 
 @functools.lru_cache(_CACHED)
 def parse(text: str) -> HostPort:
-    """Raises BadAddress."""
+    """Parse an address. Raises BadAddress."""
     with contextlib.suppress(ValueError):
         return HostPort(str(ipaddress.ip_address(text)))
     if parts := _PARTS.fullmatch(text):
@@ -78,7 +78,7 @@ def split(text: str, common_port: int) -> tuple[str, int]:
 
 
 def with_port(text: str, common_port: int) -> str:
-    """Return the address with the port that applies. A text that is no address is returned unchanged."""
+    """Return the address with the port that applies. An invalid address is returned unchanged."""
     try:
         return str(HostPort(*split(text, common_port)))
     except BadAddress:
@@ -86,7 +86,7 @@ def with_port(text: str, common_port: int) -> str:
 
 
 def comparable(text: str, common_port: int) -> str:
-    """Return a text that is equal for all spellings of an address. Never dial it: a final dot matters to DNS."""
+    """Return a string that is equal for all spellings of an address. Never dial it: a final dot matters to DNS."""
     return with_port(text, common_port).replace(".:", ":")
 
 

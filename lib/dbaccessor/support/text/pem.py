@@ -1,4 +1,4 @@
-"""Cleans certificates and keys in PEM, because OpenSSL and cryptography each refuse some of what people paste."""
+"""Normalizes PEM certificates and keys, because OpenSSL and cryptography each reject some pasted forms."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ import re
 from typing import Final
 
 _BLOCK: Final = re.compile(r"-----BEGIN ([A-Z0-9 ]{1,64})-----([^-]*)-----END \1-----")
-_FILLER: Final = re.compile(r"[\s>]|\\[nr]")  # Also a mail's quotation marks, and line breaks as JSON writes them.
-_MAX_PATH_CHARACTERS: Final = 1000  # An authority's file is longer, in any encoding.
+_FILLER: Final = re.compile(r"[\s>]|\\[nr]")  # Includes email quote markers and JSON-escaped line breaks.
+_MAX_PATH_CHARACTERS: Final = 1000  # A certificate authority file is longer, in any encoding.
 
 
 def clean(text: str) -> str:
     """Return only the PEM blocks, in lines of 64 characters.
 
-    If there is no block, or an incomplete one, return all the text. The parser then refuses it, so that no certificate
-    is left out in silence.
+    If there is no block, or an incomplete one, return the whole text. The parser then rejects it, so that no
+    certificate is silently dropped.
     """
     blocks = _BLOCK.findall(text)
     if blocks and len(blocks) == text.count("-----BEGIN "):
@@ -28,5 +28,5 @@ def _block(label: str, body: str) -> str:
 
 
 def may_be_key(path: str) -> bool:
-    """Return whether what was given as a path looks like a key file's content, which no message may quote."""
+    """Return whether a supposed path looks like the content of a key file, which must never appear in a message."""
     return "PRIVATE KEY" in path or "\n" in path or len(path) > _MAX_PATH_CHARACTERS

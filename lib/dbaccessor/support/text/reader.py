@@ -62,7 +62,7 @@ def _line(parts: list[str], number: int, name: str) -> str:
     line = "".join(parts)
     if not is_text(line):
         raise Unreadable(f"line {number} of {name} is not valid UTF-8 or UTF-16: save the file as UTF-8")
-    return line.removeprefix("\ufeff")  # After `cat`, each of the files brings its own byte order mark.
+    return line.removeprefix("\ufeff")  # Each file joined by `cat` has its own byte order mark.
 
 
 def _chunks(stream: IO[bytes], name: str, exact: bool) -> Iterator[str]:
@@ -79,7 +79,7 @@ def _chunks(stream: IO[bytes], name: str, exact: bool) -> Iterator[str]:
 
 
 def _decoder(head: bytes) -> codecs.IncrementalDecoder:
-    # Without a byte order mark, UTF-16 shows in the zero byte of its first character.
+    # Without a byte order mark, UTF-16 is recognized by the zero byte in its first character.
     if head == codecs.BOM_UTF16_LE or head[1:] == b"\0":
         return codecs.getincrementaldecoder("utf-16-le")()
     if head == codecs.BOM_UTF16_BE or head[:1] == b"\0":

@@ -1,7 +1,7 @@
 """Cleans a value that has come through a shell, a unit file, an env file or YAML.
 
-Each of these passes on something that another one removes. For example, `docker run --env-file` keeps quotes, systemd
-keeps a comment at the end of a line, and a shell keeps the carriage return of a file from Windows.
+Each of these preserves something that the others remove. For example, `docker run --env-file` keeps quotes, systemd
+keeps a comment at the end of a line, and a shell keeps the carriage return of a Windows file.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def trim(text: str) -> str:
 
 
 def clean(text: str) -> str:
-    """Do what `trim` does, and also remove comments."""
+    """Like `trim`, but also remove comments."""
     text = trim(text)
     return trim(re.sub(_COMMENT, "", text)) if "#" in text else text
 
@@ -37,8 +37,8 @@ def has_comment(text: str) -> bool:
 
 def unexpanded(text: str) -> str | None:
     """Return the first variable that is left in the text, such as `$HOME`, `$(POD)` or systemd's `%H`."""
-    found = re.search(_VARIABLE, text)
-    return found[0] if found else None
+    match = re.search(_VARIABLE, text)
+    return match[0] if match else None
 
 
 def groups(text: str) -> list[list[str]]:

@@ -1,4 +1,4 @@
-"""Parses YAML with errors that are safe to show. PyYAML's own quote the line, which may hold a password.
+"""Parses YAML with errors that are safe to show. PyYAML's errors quote the line, which may hold a password.
 
 PyYAML is loaded at the first use, because most clients import `dbaccessor.conf` without reading any YAML.
 """
@@ -14,7 +14,7 @@ _QUOTED: Final = re.compile(r""" ?(?!'<[a-z ]+>'|'[:,\]}]')(?<!\S)['"].*""", re.
 
 
 class NotYaml(ValueError):
-    """The message begins with "not valid YAML", and names the line."""
+    """The text cannot be parsed. The message begins with "not valid YAML" and gives the line number."""
 
 
 def load(text: str) -> Any:

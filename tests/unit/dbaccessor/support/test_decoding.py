@@ -1,4 +1,4 @@
-"""JSON decoding. A fault in concurrent threads ends the process, so that test runs in a process of its own."""
+"""JSON decoding. A bug with concurrent threads would crash the process, so that test runs in a subprocess."""
 
 from __future__ import annotations
 

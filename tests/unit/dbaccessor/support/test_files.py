@@ -1,4 +1,4 @@
-"""One function replaces files for the charm, controllerd, agentd and hactl: in one step, durably, and for its owner."""
+"""The charm, controllerd, agentd and hactl replace files atomically and durably, readable only by the owner."""
 
 import os
 import stat
@@ -46,7 +46,7 @@ def path(tmp_path: Path) -> Path:
     return path
 
 
-def test_a_file_is_replaced_by_sync_then_rename_then_sync_of_the_folder(path: Path, monkeypatch: pytest.MonkeyPatch):
+def test_file_is_replaced_by_sync_then_rename_then_directory_sync(path: Path, monkeypatch: pytest.MonkeyPatch):
     with path.open() as reader:  # Who reads the old file reads all of it, however slowly.
         disk = Disk(monkeypatch)
 

@@ -10,7 +10,7 @@ import pytest
 from dbaccessor.support import linux
 
 
-def test_pidfd_signals_its_process_and_tells_of_its_end():
+def test_pidfd_signals_its_process_and_reports_its_exit():
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process, open(linux.pidfd_open(process.pid)) as pidfd:
         assert not os.get_inheritable(pidfd.fileno())
         assert select.select([pidfd], [], [], 0)[0] == []

@@ -1,4 +1,4 @@
-"""The order in which a person counts controllers and units."""
+"""Natural sort order for controllers and units."""
 
 import random
 

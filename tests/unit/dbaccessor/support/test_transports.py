@@ -1,4 +1,4 @@
-"""Ending a connection of asyncio that may have ended by itself."""
+"""Closing an asyncio connection that may already have closed."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_a_tls_connection_that_was_closed_twice_can_be_aborted(tmp_path: Path):
     asyncio.run(story())
 
 
-def test_stop_sending_ends_the_stream_although_a_copy_is_open_and_keeps_the_descriptor():
+def test_stop_sending_shuts_down_a_duplicated_socket_and_keeps_the_descriptor():
     ours, theirs = socket.socketpair()
     with ours, theirs, ours.dup():
         theirs.settimeout(5)

@@ -1,4 +1,4 @@
-"""An address is a host name or an IP address, with or without a port, and has one stored spelling."""
+"""An address is a host name or an IP address, with or without a port, and has one canonical form."""
 
 import pytest
 
@@ -47,6 +47,6 @@ def test_parse_accepts_names_addresses_and_ports(text, host, port, stored):
         *("10.0.0.256", "127.1", "0x7f000001", "a" * 64, "a." * 127 + "a"),
     ],
 )
-def test_parse_refuses_what_is_no_address(text):
+def test_parse_rejects_invalid_addresses(text):
     with pytest.raises(host_port.BadAddress, match="HOST:PORT"):
         host_port.parse(text)

@@ -1,4 +1,4 @@
-"""Every way of saving a text gives the same result, or an error that names the file and quotes nothing."""
+"""Every way of saving a text file gives the same result, or an error that names the file and quotes nothing."""
 
 import io
 import os
