@@ -1,4 +1,4 @@
-"""Three members for each test. No test leaves one behind."""
+"""Starts a three-member cluster for each test, and stops it afterwards."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from plugins.member_processes import no_member_outlives_its_test as no_member_ou
 
 @pytest.fixture
 def follower(tmp_path):
-    """The arguments of a member that does not lead. Some of the test's transactions must run on its replica."""
+    """Yield a follower's arguments. Some of the test's transactions must run on its replica."""
     with Served(tmp_path, has_metrics=True) as members:
         arguments = members.arguments((members.leader() + 1) % 3)
         yield arguments

@@ -1,4 +1,6 @@
-"""Runs CPython's tests of sqlite3 on the stand-in. Arguments: the folder above test_sqlite3, and a member as JSON.
+"""Runs CPython's sqlite3 tests on `dbaccessor.sqlite3`.
+
+The arguments are the directory that contains test_sqlite3, and a member's arguments as JSON.
 
 Further arguments are names of modules, classes or tests, such as `test_hooks.CollationTests`, for a partial run.
 """
@@ -27,14 +29,14 @@ databases = Databases(json.loads(sys.argv[2]))
 def main():
     databases.connect(":memory:").execute("SELECT 1")  # Our own modules import the real sqlite3 now.
     path = sys.modules["sqlite3"].__path__
-    sys.modules["sqlite3"] = ours = types.ModuleType("sqlite3")
-    vars(ours).update(connect=databases.connect, __path__=path, __getattr__=lambda name: getattr(stand_in, name))
-    chosen = sys.argv[3:]
+    sys.modules["sqlite3"] = replacement = types.ModuleType("sqlite3")
+    vars(replacement).update(connect=databases.connect, __path__=path, __getattr__=lambda name: getattr(stand_in, name))
+    selection = sys.argv[3:]
     return cpython_verdict.run(
-        chosen or MODULES.split(),
+        selection or MODULES.split(),
         exclusions=EXCLUDED.values(),
         after_each=databases.abandon_all,
-        is_complete=not chosen,
+        is_complete=not selection,
     )
 
 

@@ -1,4 +1,7 @@
-"""Runs CPython's tests of sqlite3 on our DB-API. Arguments: the folder above test_sqlite3, and a member as JSON."""
+"""Runs CPython's sqlite3 tests on our DB-API.
+
+The arguments are the directory that contains test_sqlite3, and a member's arguments as JSON.
+"""
 
 import collections
 import contextlib
@@ -62,8 +65,8 @@ def close_all():
 
 def main():
     connect(":memory:").execute("SELECT 1")  # Our own modules import the real sqlite3 now.
-    sys.modules["sqlite3"] = ours = types.ModuleType("sqlite3")
-    vars(ours).update(connect=connect, Row=sqlite3.Row, __getattr__=lambda name: getattr(dbapi, name))
+    sys.modules["sqlite3"] = replacement = types.ModuleType("sqlite3")
+    vars(replacement).update(connect=connect, Row=sqlite3.Row, __getattr__=lambda name: getattr(dbapi, name))
     return cpython_verdict.run(MODULES, exclusions=EXCLUDED.values(), after_each=close_all)
 
 

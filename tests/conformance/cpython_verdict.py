@@ -1,4 +1,4 @@
-"""Runs CPython's tests of sqlite3, and judges their failures by a list of exclusions."""
+"""Runs CPython's sqlite3 tests, and checks their failures against a list of exclusions."""
 
 import fnmatch
 import sys
@@ -10,8 +10,8 @@ import test
 def run(names, *, exclusions, after_each, is_complete=True):
     """Run these modules, classes or tests of test_sqlite3, print the outcome, and return the exit status.
 
-    Each of `exclusions` is a text with patterns of tests. In a complete run, each pattern must match a test that fails,
-    so that no exclusion outlives its reason.
+    Each item of `exclusions` is a string of test name patterns. In a complete run, each pattern must match a failing
+    test, so that no exclusion outlives its reason.
     """
 
     class Result(unittest.TestResult):
@@ -19,7 +19,7 @@ def run(names, *, exclusions, after_each, is_complete=True):
             super().stopTest(test)
             after_each()
 
-    test.__path__.insert(0, sys.argv[1])  # This Python may bring tests of another patch release.
+    test.__path__.insert(0, sys.argv[1])  # This Python may ship the tests of another patch release.
     suite = unittest.defaultTestLoader.loadTestsFromNames(f"test.test_sqlite3.{name}" for name in names)
     cases = list(_cases(suite))
     result = unittest.TestSuite(cases).run(Result())
@@ -27,19 +27,19 @@ def run(names, *, exclusions, after_each, is_complete=True):
     failures = {_name(case): text for case, text in result.errors + result.failures}
     patterns = [pattern for text in exclusions for pattern in text.split()]
     excluded = {name for pattern in patterns for name in fnmatch.filter(failures, pattern)}
-    needless = [pattern for pattern in patterns if is_complete and not fnmatch.filter(failures, pattern)]
+    stale_patterns = [pattern for pattern in patterns if is_complete and not fnmatch.filter(failures, pattern)]
     for name in sorted(failures.keys() - excluded):
         print(f"FAILED {name}\n{failures[name]}")
-    for pattern in needless:
+    for pattern in stale_patterns:
         print(f"EXCLUDED, but does not fail: {pattern}")
     passed = len(cases) - len(failures) - len(result.skipped)
     print(f"{passed} passed, {len(excluded)} excluded, {len(result.skipped)} skipped by CPython")
-    return int(bool(failures.keys() - excluded or needless or not passed))
+    return int(bool(failures.keys() - excluded or stale_patterns or not passed))
 
 
 def _cases(suite):
-    for each in suite:
-        yield from _cases(each) if isinstance(each, unittest.TestSuite) else [each]
+    for item in suite:
+        yield from _cases(item) if isinstance(item, unittest.TestSuite) else [item]
 
 
 def _name(case):

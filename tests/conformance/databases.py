@@ -1,4 +1,4 @@
-"""Gives each file that another project's tests open, and each ":memory:", an empty database on the cluster."""
+"""Maps each file that another project's tests open, and each ":memory:", to an empty database on the cluster."""
 
 import collections
 import contextlib
@@ -70,8 +70,8 @@ class Databases:
         while self._unused:
             name = self._unused.pop()
             with contextlib.suppress(sqlite3.Error), contextlib.closing(stand_in.connect(name, **self._member)) as db:
-                found = db.execute("SELECT type, name FROM sqlite_master WHERE type IN ('table', 'view')").fetchall()
-                drops = "".join(f"DROP {kind} IF EXISTS {quoted(table)};" for kind, table in found)
+                objects = db.execute("SELECT type, name FROM sqlite_master WHERE type IN ('table', 'view')").fetchall()
+                drops = "".join(f"DROP {kind} IF EXISTS {quoted(table)};" for kind, table in objects)
                 db.executescript(f"BEGIN; {drops} PRAGMA user_version = 0; PRAGMA application_id = 0; COMMIT")
                 if not db.execute("SELECT 1 FROM sqlite_master").fetchall():
                     return name

@@ -1,4 +1,4 @@
-"""A plugin for pytest that runs another project's tests on `dbaccessor.sqlite3`.
+"""A pytest plugin that runs another project's tests on `dbaccessor.sqlite3`.
 
 The tests choose their files at random, and most use ":memory:". So this sends every database to the cluster, which
 `redirect` never does. MEMBER has the member's arguments as JSON, and SUITE names a section of exclusions.toml.
@@ -34,7 +34,7 @@ def pytest_runtest_logfinish():
 
 
 def pytest_collection_modifyitems(items):
-    """Each excluded test must fail, so that the list never outlives its reasons."""
+    """Mark excluded tests as expected failures, so that the list never outlives its reasons."""
     for item, (row, patterns) in itertools.product(items, EXCLUDED.items()):
         name = item.nodeid.partition("[")[0]
         if any(fnmatch.fnmatchcase(name, f"*[/:]{pattern}") for pattern in patterns.split()):

@@ -1,4 +1,4 @@
-"""CPython's own tests of sqlite3, against three members under TLS, from a follower's machine."""
+"""CPython's own sqlite3 tests, run from a follower's machine against three members with TLS."""
 
 import json
 import os
@@ -21,7 +21,10 @@ pytestmark = pytest.mark.skipif(sys.version_info[:2] != (3, 13), reason="these a
 
 @pytest.fixture
 def cpython_tests(tmp_path):
-    """The folder above test_sqlite3. Unless the package is installed, it is unpacked from this machine's archive."""
+    """Return the directory that contains test_sqlite3.
+
+    Unless the package is installed, it is unpacked from this machine's archive.
+    """
     for root in (Path("/"), DOWNLOADS / PACKAGE):
         if (root / FOLDER / "test_sqlite3").is_dir():
             return root / FOLDER

@@ -1,4 +1,4 @@
-"""The test suites of SQLAlchemy and Django, against three members under TLS, from a follower's machine."""
+"""The test suites of SQLAlchemy and Django, run from a follower's machine against three members with TLS."""
 
 import json
 import os
@@ -25,7 +25,7 @@ PIP = [sys.executable, "-m", "pip"]
 
 
 def django_tests(version):
-    """Return the folder of Django's tests, which only its source package has."""
+    """Return the directory of Django's tests, which only its source package has."""
     name = f"django-{version}"
     if not (DOWNLOADS / name).exists():
         download = ["download", "--no-deps", "--no-binary", ":all:", "--no-build-isolation", "--dest", DOWNLOADS]

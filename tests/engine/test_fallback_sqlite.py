@@ -1,4 +1,4 @@
-"""The engine builds with the fallback SQLite, says so, and exchanges data with the default build."""
+"""The engine builds with the fallback SQLite, reports that, and exchanges data with the default build."""
 
 import os
 import subprocess
@@ -38,7 +38,7 @@ pytestmark = [pytest.mark.needs("tclsh"), pytest.mark.timeout(900)]
 
 @pytest.fixture(scope="module")
 def engines():
-    """`recipe.build` would prefer the pinned SQLite, so this builds the fallback directly."""
+    """Build both engines. `recipe.build` would prefer the pinned SQLite, so the fallback is built directly."""
     fallback = sources.FALLBACK_SQLITE
     with cache.lock():
         wanted = [fallback if source == sources.SQLITE else source for source in sources.ALL]
@@ -59,7 +59,7 @@ def command(engine: str, *words: str | Path) -> str:
 )
 def test_a_state_directory_and_a_backup_move_to_the_other_build(engines, builds, tmp_path):
     def add_rows(sqlite, directory, script=ADD_ROWS):
-        """Return the rows' counts after this build has served the directory. Also write a backup."""
+        """Return the row counts after this build has served the directory. Also write a backup."""
         log = tmp_path / f"{directory.name}-{sqlite.version}.log"
         variables = {library_file.LIBRARY_VARIABLE: engines[sqlite]}
         with served_members.ready_member(directory, ADDRESS, variables=variables, log=log):

@@ -51,7 +51,7 @@ PINNING_A_FAULT = {name for names in PINNED_BY_PATCH.values() for name in names.
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("program", libdqlite_tests.PROGRAMS)
-def test_only_the_tests_that_pin_a_patched_fault_fail(program, tmp_path):
+def test_only_tests_that_depend_on_a_patched_bug_fail(program, tmp_path):
     file = libdqlite_tests.build(program)
 
     results = {
@@ -85,7 +85,7 @@ def test_a_batch_is_freed_once_and_after_its_last_request(tmp_path):
     assert done.returncode == 0, done.stderr
 
 
-def test_each_test_that_pins_a_fault_names_its_patch():
+def test_each_test_that_depends_on_a_bug_names_its_patch():
     patches = {path.name for path in (Path(__file__).parents[2] / "engine/patches").rglob("*.patch")}
 
     assert set(PINNED_BY_PATCH) <= patches

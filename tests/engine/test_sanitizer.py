@@ -67,7 +67,7 @@ def test_the_member_of_a_program_runs_under_the_sanitizer(sanitizer, tmp_path):
 
 
 @pytest.mark.parametrize("name", TESTS)
-def test_our_own_c_has_no_fault(name, sanitizer):
+def test_our_c_code_passes_under_the_sanitizer(name, sanitizer):
     # With Python's own allocator, the sanitizer would not know where a small buffer of Python ends.
     environment = os.environ | {"PYTHONMALLOC": "malloc"}
     command = [sanitizer.python(), "-c", PYTEST, "-q", "-m", "not long", "--timeout=600", TESTS[name]]

@@ -1,4 +1,4 @@
-"""No request ends a member, although the client has none of our client's checks (docs/contribute/fault-tests.md)."""
+"""No request crashes a member, even from a client without our checks (docs/contribute/fault-tests.md)."""
 
 import collections
 import contextlib
@@ -41,7 +41,7 @@ def new_run(form, folder):
 
 
 class SharedMembers(contextlib.ExitStack):
-    """Stories that are played alone share their members, until one fails."""
+    """Scenarios that run one at a time share their members until one fails."""
 
     run = None
     is_intact_for = None
@@ -63,7 +63,7 @@ def shared():
 
 class TestAlone:
     @pytest.mark.parametrize("story", [*LIGHT, *HEAVY], ids=lambda story: story.__name__)
-    def test_one_story(self, story, form, credential, seed, shared, tmp_path):
+    def test_single_scenario(self, story, form, credential, seed, shared, tmp_path):
         run = shared.take(form, credential, tmp_path)
         client = run.add_client(DATABASES[0], f"{seed}/{story.__name__}", as_member=credential == "member")
 
@@ -74,7 +74,7 @@ class TestAlone:
         shared.is_intact_for = form, credential
 
 
-def test_all_stories_at_once(form, credential, seed, tmp_path):
+def test_all_scenarios_at_once(form, credential, seed, tmp_path):
     print(f"HA_CONTROLLER_SEEDS={seed}")
     with new_run(form, tmp_path) as run:
         plays = []

@@ -55,7 +55,7 @@ def three(tmp_path: Path) -> Iterator[Processes]:
 
 @asynccontextmanager
 async def theirs(cluster: Processes) -> AsyncIterator[dqliteclient.DqliteConnection]:
-    """Their connection to the leader. Names of nodes are no addresses here, so the leader is told."""
+    """Connect the other client to the leader. Node names are not addresses here, so the leader is given explicitly."""
     leader = await cluster.wait_for_leader()
     async with dqliteclient.DqliteConnection(f"127.0.0.1:{cluster.ports[leader]}", database="data") as connection:
         yield connection
@@ -74,7 +74,7 @@ async def prepared(cluster: Processes) -> Database:
 
 
 def typed(rows: object) -> list[tuple[object, ...]]:
-    """Values with their types: 1 and 1.0 are equal in Python, and no agreement."""
+    """Pair values with their types, because 1 and 1.0 are equal in Python but must not count as a match."""
     return [(n, type(v), v) for n, v in rows]  # type: ignore[attr-defined]
 
 

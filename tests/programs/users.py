@@ -1,4 +1,4 @@
-"""Uses one program as its manual says, with only another database setting, and without any code for a failover.
+"""Runs one third-party program as documented, changing only its database setting and adding no failover code.
 
 Arguments: the program, and a client's arguments as JSON. It prints a line after each step, until stdin ends. Then it
 checks that the database has each step exactly once. A warning in a log counts as an error.
@@ -73,18 +73,18 @@ def apscheduler(client):
 
     scheduler = BackgroundScheduler(jobstores={"default": {"type": "sqlalchemy", "url": url(client)}}, timezone="UTC")
     scheduler.start()
-    wanted = []
+    expected = []
     for n in steps():
         scheduler.add_job(
             note, args=[n], id=str(n), next_run_time=datetime.datetime.now(datetime.UTC), misfire_grace_time=None
         )
-        wanted.append(n)
+        expected.append(n)
         deadline = time.monotonic() + 60
         while n not in _ran or scheduler.get_jobs():
             assert time.monotonic() < deadline, f"job {n} has not run"
             time.sleep(0.01)
     scheduler.shutdown()
-    assert wanted == _ran
+    assert expected == _ran
 
 
 def mlflow(client):
@@ -99,8 +99,8 @@ def mlflow(client):
         tracking.log_metric(run, "loss", n)
         tracking.set_terminated(run)
         names.append(f"Run {n}")
-    found = tracking.search_runs([experiment], "run_name LIKE 'Run%'", max_results=50_000, order_by=["metrics.loss"])
-    assert [run.info.run_name for run in found] == names
+    runs = tracking.search_runs([experiment], "run_name LIKE 'Run%'", max_results=50_000, order_by=["metrics.loss"])
+    assert [run.info.run_name for run in runs] == names
     assert not tracking.search_runs([experiment], "run_name LIKE 'run%'")
 
 
@@ -143,16 +143,16 @@ def dbos(client):
 
     DBOS.launch()
     shipping = DBOS.register_queue("shipping", polling_interval_sec=0.1)
-    wanted = []
+    expected = []
     for n in steps():
         handle = DBOS.start_workflow(order, n)
         DBOS.send(handle.workflow_id, n, "payment")
         assert handle.get_result() == f"parcel {n}"
         assert DBOS.get_event(handle.workflow_id, "price") == n
-        wanted.append(n)
-    assert [workflow.status for workflow in DBOS.list_workflows()] == ["SUCCESS"] * 2 * len(wanted)
+        expected.append(n)
+    assert [workflow.status for workflow in DBOS.list_workflows()] == ["SUCCESS"] * 2 * len(expected)
     DBOS.destroy()
-    assert wanted == _ran
+    assert expected == _ran
 
 
 def log_moves():
@@ -165,12 +165,12 @@ def main():
     complaints = []
 
     def record(*arguments, **options):
-        made = make(*arguments, **options)
-        if made.levelno >= logging.WARNING and not made.name.startswith("dbaccessor"):
-            complaints.append(f"{made.name}: {made.getMessage()}")
-        return made
+        log_record = original_factory(*arguments, **options)
+        if log_record.levelno >= logging.WARNING and not log_record.name.startswith("dbaccessor"):
+            complaints.append(f"{log_record.name}: {log_record.getMessage()}")
+        return log_record
 
-    make = logging.getLogRecordFactory()
+    original_factory = logging.getLogRecordFactory()
     logging.setLogRecordFactory(record)
     log_moves()
     globals()[sys.argv[1]](json.loads(sys.argv[2]))

@@ -1,4 +1,4 @@
-"""SQLAlchemy's own pytest plugin. Only test_suites.py runs this folder."""
+"""SQLAlchemy's own pytest plugin. Only test_suites.py runs this directory."""
 
 import re
 
@@ -8,7 +8,7 @@ pytest.register_assert_rewrite("sqlalchemy.testing.assertions")
 
 from sqlalchemy.testing.plugin.pytestplugin import *  # noqa: E402, F403
 
-# These use a second schema without asking whether there is one.
+# These tests use a second schema without checking that one exists.
 _WITH_SCHEMA = re.compile(r"test_check_constraint_\w+\[True|test_metadata\[.*-True\]")
 
 

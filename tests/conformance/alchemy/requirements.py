@@ -1,4 +1,4 @@
-"""Which parts of SQLAlchemy's suite apply."""
+"""Declares which parts of SQLAlchemy's suite apply to our dialect."""
 
 from sqlalchemy.testing import exclusions
 from sqlalchemy.testing.requirements import SuiteRequirements

@@ -1,3 +1,3 @@
-"""SQLAlchemy's suite for dialects."""
+"""SQLAlchemy's dialect compliance suite."""
 
 from sqlalchemy.testing.suite import *  # noqa: F403
