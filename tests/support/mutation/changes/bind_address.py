@@ -47,7 +47,7 @@ def changed(candidates):
         "a kill in the middle of a write tears a file",
         "dbaccessor.support.files:replace",
         "lambda path, content, *, mode=0: bool(path.write_bytes(content))",
-        "tests/unit/dbaccessor/support/test_files.py::test_a_file_is_replaced_by_sync_then_rename_then_sync_of_the_folder",
+        "tests/unit/dbaccessor/support/test_files.py::test_file_is_replaced_by_sync_then_rename_then_directory_sync",
     ),
     Change(
         "juju status goes on to show what is not true any more",

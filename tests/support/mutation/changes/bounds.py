@@ -10,7 +10,7 @@ CHANGES = (
         "a slow REGEXP runs in the member's own process, without a time limit",
         "dbaccessor.frameworks.matching.worst_case:quick_length",
         "lambda pattern: 1 << 30",
-        "tests/unit/dbaccessor/frameworks/matching/test_search.py::test_a_search_ends_at_its_limit_and_the_next_one_works",
+        "tests/unit/dbaccessor/frameworks/matching/test_search.py::test_search_stops_at_its_time_limit_and_the_next_one_works",
     ),
     Change(
         "an application's large values fill a controller's memory through a SQL function in Python",
@@ -35,14 +35,14 @@ CHANGES = (
         "a slow read deposes the leader",
         "dbaccessor.unpatched.client_connections:ClientConnections.long_reads",
         "lambda self, min_frames: []",
-        f"{_CLIENTS}::test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays",
+        f"{_CLIENTS}::test_slow_query_is_aborted_at_a_huge_log_without_a_handover",
         is_unpatched=True,
     ),
     Change(
         "an ended transaction goes on with newer data",
         "dbaccessor.unpatched.client_connections:ClientConnections._lock_index",
         "lambda self, file, *rest: self._ended_files.clear() or original(self, file, *rest)",
-        f"{_CLIENTS}::test_an_ended_transaction_reads_no_newer_data_and_other_databases_go_on",
+        f"{_CLIENTS}::test_aborted_transaction_reads_no_newer_data_and_other_databases_are_unaffected",
         is_unpatched=True,
     ),
     Change(
@@ -56,7 +56,7 @@ CHANGES = (
         "a deposed leader waits for a slow statement, and does not vote",
         "dbaccessor.unpatched.blocked_loop:_interrupt",
         "lambda tokens: None",
-        f"{_CLIENTS}::test_a_slow_statement_ends_only_when_its_leader_has_stepped_down",
+        f"{_CLIENTS}::test_slow_statement_is_interrupted_only_after_its_leader_steps_down",
         is_unpatched=True,
     ),
     Change(
@@ -75,7 +75,7 @@ CHANGES = (
         "an ended read is taken for a failover",
         "dbaccessor.dqlite.workarounds.interrupts:ASK_CAUSE",
         '"SELECT 1"',
-        f"{_CLIENTS}::test_a_slow_query_ends_at_a_huge_log_and_the_leader_stays",
+        f"{_CLIENTS}::test_slow_query_is_aborted_at_a_huge_log_without_a_handover",
         is_unpatched=True,
     ),
 )

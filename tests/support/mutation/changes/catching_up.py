@@ -22,7 +22,7 @@ CHANGES = (
         "dbaccessor.state.disk_health:Disk.is_retry_due",
         "property(lambda self: self.failure is not None and self._clock() >= self._retry_at)",
         "tests/unit/dbaccessor/state/test_disk_health.py"
-        "::test_retry_after_a_failed_write_waits_until_the_disk_takes_writes",
+        "::test_retry_after_a_failed_write_waits_until_the_disk_accepts_writes",
     ),
     Change(
         "a node that a failed write has stopped is never restarted",

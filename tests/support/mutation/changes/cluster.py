@@ -146,7 +146,7 @@ async def changed(connector, leader, limit_seconds):
         "dbaccessor.dqlite.roles.changes:_drop_surplus",
         "lambda holders, wanted, *rest: original(holders, wanted - bool(_with_health(holders, Health.FAILED)), *rest)",
         "tests/unit/dbaccessor/dqlite/roles/test_changes.py"
-        "::test_changes_keep_the_quorum_and_promote_only_sound_standbys",
+        "::test_changes_keep_the_quorum_and_promote_only_healthy_standbys",
     ),
     Change(
         "a voter that was down for long goes on alone with its old log",

@@ -11,7 +11,7 @@ CHANGES = (
         "a constraint that has turned false keeps a node from loading its snapshot",
         "dbaccessor.unpatched.quick_check:QuickCheck.answer",
         "lambda self, file, pragma, wal_index: None",
-        f"{_NODE}::test_no_content_keeps_a_node_from_starting_or_joining",
+        f"{_NODE}::test_node_starts_and_joins_whatever_the_database_contains",
         is_unpatched=True,
     ),
     Change(
@@ -24,7 +24,7 @@ CHANGES = (
         "a client's quick_check is taken for that of libdqlite",
         "dbaccessor.unpatched.quick_check:_INDEX_HEADER_BYTES",
         "0",
-        f"{_NODE}::test_a_clients_own_check_tells_the_truth",
+        f"{_NODE}::test_clients_quick_check_reports_the_real_result",
         is_unpatched=True,
     ),
     Change(

@@ -67,7 +67,7 @@ CHANGES = (
         "a restarted program finds no file, and runs its first-time setup again",
         "dbaccessor.sqlite3.redirection:_has_tables",
         "lambda target, deadline: False",
-        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_the_file_exists_at_once_if_the_database_has_tables",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_file_exists_immediately_if_the_database_has_tables",
     ),
     Change(
         "the first-time setup of a second machine drops the rows of the first",

@@ -41,14 +41,14 @@ CHANGES = (
         _SHARING,
         old="exec->proposal_status",
         instead="RAFT_OK",
-        test=f"{_LEADER}::test_a_guest_gets_the_answer_of_raft",
+        test=f"{_LEADER}::test_write_in_a_shared_commit_gets_the_outcome_from_raft",
     ),
     Change(
         "a committed write fails because another client has left",
         _SHARING,
         old="exec->proposal_status",
         instead="exec->status",
-        test=f"{_LEADER}::test_a_guest_gets_the_answer_of_raft",
+        test=f"{_LEADER}::test_write_in_a_shared_commit_gets_the_outcome_from_raft",
     ),
     Change(
         "a write of a shared commit sees another one's rowid",
