@@ -6,7 +6,7 @@ header is the length of the log in frames. Reading this word takes no lock. The 
 does not update the header, and with an older library, which keeps the index on its heap.
 
 Versions: from 1.18.2 on
-Test: tests/unit/dbaccessor/dqlite/workarounds/test_wal_length.py
+Test: tests/unit/dbaccessor/unpatched/test_wal_length.py
 Remove when: `wal_watch` is gone
 """
 
