@@ -99,7 +99,9 @@ def test_applications_and_jobs_wait_after_a_restore_that_lacks_their_databases(t
         restore = ("--state-dir", here, "restore", backup, "--put-aside", "--format", "json")
         for words in (("--dry-run",), ()):
             warning = json_output(hactl(*restore, *words))["removal-warning"]
-            assert has_facts(warning, "machine records: model-", "empty ones: job-mail;", "hand-over-database: app-shop")
+            assert has_facts(
+                warning, "machine records: model-", "empty ones: job-mail;", "hand-over-database: app-shop"
+            )
         cluster.start(0)
         cluster.wait(lambda: hactl("--state-dir", here, "add-model", "news").returncode == 0, "it serves")
 
