@@ -53,9 +53,7 @@ def recover(
 
     `directories` defaults to this unit's state directory.
     """
-    switches = [
-        f"--{name_of}" for name_of, enabled in (("salvage", salvage), ("force", force), ("apply", apply)) if enabled
-    ]
+    switches = [f"--{flag}" for flag, enabled in (("salvage", salvage), ("force", force), ("apply", apply)) if enabled]
     sources = directories or [str(paths.STATE_DIR)]
     report = hactl_process.run(["recover", "--into", str(paths.STATE_DIR), *switches], sources, log)
     (chosen,) = (d for d in report["directories"] if d["chosen"])

@@ -98,7 +98,7 @@ class Drain:
         while self._runs() and not hold.is_held(self._state_dir) and (reason := await self.request(limit_seconds)):
             await stop_timeout.extend(reason, _POLL_SECONDS)
         if runs := self._runs():
-            log.warning("stopping interrupts %s", ", ".join(runs))
+            log.warning("shutting down will interrupt %s", ", ".join(runs))
 
     async def run(self) -> None:
         """End each drain when it is no longer requested. Runs until cancelled."""

@@ -96,8 +96,8 @@ class Shell:
         self._show([name for name, *_ in cursor.description or ()], cursor.fetchall(), cursor.rowcount)
         self._executed_count += 1
         if self._may_write:
-            rollback_note = ", but the open transaction was rolled back" if self._connection.in_transaction else ""
-            outcome = f"statements 1 to {self._executed_count} were executed{rollback_note}"
+            rollback_note = ", and the open transaction was rolled back" if self._connection.in_transaction else ""
+            outcome = f"execution stopped after statement {self._executed_count}{rollback_note}"
             interrupts.describe(lambda: outcome)
 
     def _run_command(self, word: str, pattern: str) -> None:

@@ -13,7 +13,7 @@ from localjuju.client import Client
 
 _POLL_SECONDS = 0.3
 _VOTERS = 3
-_REPAIR = re.compile(r"rebuild-cluster|recover|restore|revive|--force|force=|add units|no cluster yet|outdated")
+_REPAIR = re.compile(r"rebuild-cluster|recover|restore|revive|--force|force=|add units|outdated")
 _REMOVAL = re.compile(r"\bremove\b")
 
 

@@ -199,7 +199,7 @@ class Store:
         except OSError as error:
             raise StoreError(f"{path} cannot be read: {error}") from error
         except entries.BadStore as error:
-            raise StoreError(f"{path} is not valid: {error}; fix or remove the file") from error
+            raise StoreError(f"{path} is not valid: {error}; fix the file or move it elsewhere") from error
 
     @contextlib.contextmanager
     def _locked(self) -> Iterator[None]:

@@ -72,7 +72,7 @@ def spool(state_dir: Path, event: Event) -> None:
         (directory / event.id).write_bytes(msgspec.json.encode(event))
         (directory / event.id).rename(directory / f"{event.id}.json")
     except OSError as error:
-        log.warning("cannot record a %s event: %s", event.kind, error)
+        log.warning("cannot record an event of kind %s: %s", event.kind, error)
 
 
 def spooled(state_dir: Path) -> dict[Path, Event]:

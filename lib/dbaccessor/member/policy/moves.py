@@ -37,7 +37,7 @@ class Evidence:
 def obstacle(member: str, evidence: Evidence, *, is_long_silent: bool) -> str | None:
     """Return why this node must not follow `member` to the address where it now responds, or None if it may."""
     if witness_ids := evidence.reached_by.get(member):
-        return f"member {_format_ids(witness_ids)} is still in contact with another process running as that member"
+        return f"member {_format_ids(witness_ids)} is still in contact with another process running as member {member}"
     if member not in evidence.ended and not is_long_silent:
         return "its old address has not been silent for long enough"
     unseen_ids = {
