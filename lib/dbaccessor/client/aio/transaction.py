@@ -217,7 +217,7 @@ class Transaction:
         if self._is_expired:
             raise errors.NotReady(_TOO_LATE)
         if self._failure is not None:
-            raise errors.Refused(f"the transaction has already failed: {self._failure}", code=self._failure.code)
+            raise errors.Refused(f"the transaction has failed already: {self._failure}", code=self._failure.code)
         statement = statements.check(sql, params)
         if statement.kind is Kind.CONTROL:
             raise errors.Refused(f"{statement.verb} is not allowed inside a transaction; leave the block to end it")

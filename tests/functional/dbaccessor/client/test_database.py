@@ -86,7 +86,7 @@ def test_no_statement_runs_after_sqlite_has_rolled_the_transaction_back(nodes: I
         await transaction.execute("INSERT INTO t(b) VALUES('y')")
         with pytest.raises(errors.Refused, match="UNIQUE"):
             await transaction.execute("INSERT OR ROLLBACK INTO t(b) VALUES('x')")
-        with pytest.raises(errors.Refused, match="already failed"):
+        with pytest.raises(errors.Refused, match="failed already"):
             await transaction.execute("INSERT INTO t(b) VALUES('z')")
 
     async def play(database: Database) -> None:
