@@ -71,6 +71,7 @@ def test_status_names_the_replacements_and_the_deadline():
 
     status = wait.status(view("234"), 699)
 
+    assert status is not None
     assert status.name == "waiting"
     assert has_facts(status.message, f"{APP}/3, {APP}/4", "vote", "01:10 UTC")
     assert wait.status(view("234"), 700) is None
