@@ -74,10 +74,11 @@ def parse(text: str) -> Registration:
         raise BadRegistration(f"invalid registration string: it must begin with {_PREFIX}")
     if len(packed) > _MAX_CHARACTERS:
         raise BadRegistration("invalid registration string: it is too long")
-    body = packed.removeprefix(_PREFIX)
+    # `urlsafe_b64decode` would do this too, but since Python 3.15 it warns about input that contains "+" or "/".
+    body = packed.removeprefix(_PREFIX).replace("-", "+").replace("_", "/")
     try:
         unpacker = zlib.decompressobj()
-        data = unpacker.decompress(base64.urlsafe_b64decode(body + "=" * (-len(body) % 4)), _MAX_BYTES)
+        data = unpacker.decompress(base64.b64decode(body + "=" * (-len(body) % 4)), _MAX_BYTES)
         return decoding.from_json(data if unpacker.eof else b"", Registration)
     except (zlib.error, ValueError) as error:  # base64 and msgspec raise ValueErrors.
         raise _Incomplete("the registration string is incomplete: copy all of it") from error
