@@ -6,7 +6,6 @@ Not part of the default run: the package needs Python 3.13 (`tox -e interop`).
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -17,10 +16,7 @@ from clusters.dqlite_nodes import Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database, Transaction
 
-if sys.version_info < (3, 13):
-    pytest.skip("dqlite-client needs Python 3.13: tox -e interop", allow_module_level=True)
-
-import dqliteclient
+dqliteclient = pytest.importorskip("dqliteclient", reason="needs dqlite-client and Python 3.13: run tox -e interop")
 
 # SQLite's five storage classes, with their edges. Text with NUL and NaN are refused by ours, so nothing to agree on.
 VALUES = [
