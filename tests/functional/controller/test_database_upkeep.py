@@ -21,7 +21,9 @@ from dbaccessor.backup import archive, sql_dump, sqlite_files
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import encode_query
 from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.epoch import Epoch
+from dbaccessor.state.reading import DATA
 from message_facts import with_facts
 from plugins import library_version
 
@@ -358,6 +360,14 @@ def resident_mib(pid):
     return int(line.split()[1]) >> 10
 
 
+def wait_until_all_store_a_new_entry(cluster):
+    def last_indexes():
+        return [(disk_log.last_entry_on_disk(cluster.state_dir(n) / DATA) or disk_log.NO_ENTRY).index for n in range(3)]
+
+    index = max(last_indexes())
+    cluster.wait(lambda: min(last_indexes()) > index, "every member has stored a new entry")
+
+
 @contextlib.contextmanager
 def writing(post):
     """Write to app-blog throughout the block, then check that it has every acknowledged row."""
@@ -411,10 +421,11 @@ def test_a_restore_outlasts_the_leader_and_a_drop_frees_the_memory_of_every_memb
         assert record.get("state") == "ready", record
         assert post("/sql", namespace=NEW, sql="SELECT count(*) FROM item")["rows"] == [[rows]]
         cluster.wait(lambda: cluster.serving(0, 1, 2), "all serve")
-        cluster.wait(
-            lambda: min(resident_mib(cluster.pid(n)) for n in range(3)) > empty_mib + mib, "all have the database"
-        )
+        # A member that has stored the restore may still be applying it, but not after it has stored a later write.
+        wait_until_all_store_a_new_entry(cluster)
+        wait_until_all_store_a_new_entry(cluster)
         before = [resident_mib(cluster.pid(n)) for n in range(3)]
+        assert min(before) > empty_mib + mib
 
         assert post("/databases/drop", record=record) == {"result": None}
 
