@@ -29,6 +29,7 @@ WAYS = {
     "redirects": BOTH,
     "crowds": ["related plain"],
     "exits": BESIDE,
+    "timeouts": BESIDE,
     "laptops": BESIDE,
     "failovers": BESIDE,
 }
