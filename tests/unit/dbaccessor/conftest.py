@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import pytest
 
 from clusters.proxy_pair import EPOCH, free_port
+from dbaccessor.client import connectors
+from dbaccessor.member.proxy import transport
 from dbaccessor.member.proxy.proxy import Proxy
 from dbaccessor.network.handshake import Answer, Outcome
 from samples import timings
@@ -50,3 +53,10 @@ def proxy() -> Iterator[Proxy]:
 def _patient_proxies(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make a proxy wait as long for a handshake as its caller does. Tests of this timeout set their own."""
     monkeypatch.setattr("dbaccessor.member.proxy.proxy._PREAMBLE_SECONDS", timings.PATIENT.connect_tls_seconds)
+
+
+@pytest.fixture(autouse=True)
+def _patient_dialers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give the same timeouts to the code that creates its own dialer."""
+    for module in (connectors, transport):
+        monkeypatch.setattr(module, "timing", SimpleNamespace(for_latency=lambda: timings.PATIENT))

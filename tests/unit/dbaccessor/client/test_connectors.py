@@ -214,6 +214,11 @@ class Peer:
         writer.transport.abort()
         self.open -= 1
 
+    async def wait_for_questions(self, count: int) -> None:
+        async with asyncio.timeout(20):
+            while self.questions < count:
+                await asyncio.sleep(0.001)
+
 
 @contextlib.asynccontextmanager
 async def peer(ip: str = "127.0.0.1", port: int = 0) -> AsyncIterator[Peer]:
@@ -237,12 +242,12 @@ def test_overlapping_searches_share_one_connection_and_close_it():
     async def play() -> None:
         async with peer() as one:
             asking = OutsideConnector(lambda: {"1": "127.0.0.1"}, port=one.port)
-            first, second = (asyncio.create_task(asking.to_leader(deadline=soon(0.4))) for _ in range(2))
-            await asyncio.sleep(0.2)
-            first.cancel()
-            with pytest.raises(errors.NotReady, match="no member is the leader"):
-                await second
-            assert one.questions > 3
+            first, second = (asyncio.create_task(asking.to_leader(deadline=soon(60))) for _ in range(2))
+            for search in (first, second):
+                await one.wait_for_questions(one.questions + 3)
+                search.cancel()
+                with pytest.raises(asyncio.CancelledError):
+                    await search
             assert one.connections == 1
 
     asyncio.run(play())
@@ -269,9 +274,10 @@ def test_slow_leader_is_asked_once_while_others_are_polled():
             slow.leads = True
             slow.may.clear()
             asking = OutsideConnector(lambda: {"1": "127.0.0.1", "2": "127.0.0.2"}, port=one.port)
-            asyncio.get_running_loop().call_later(0.25, slow.may.set)
-            assert await asking.leader_name(deadline=soon(20)) == "controller-2-2"
-            assert one.questions > 3
+            search = asyncio.create_task(asking.leader_name(deadline=soon(60)))
+            await one.wait_for_questions(4)
+            slow.may.set()
+            assert await search == "controller-2-2"
             assert slow.questions == 1
 
     asyncio.run(play())

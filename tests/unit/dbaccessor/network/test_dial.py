@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import gc
 import threading
 import time
@@ -111,7 +112,8 @@ def test_late_answer_and_later_searches_reuse_one_tls_handshake(proxy: Proxy, tm
     monkeypatch.setattr("dbaccessor.member.proxy.proxy._PREAMBLE_SECONDS", 30)
 
     async def search() -> list[str]:
-        first = await connector.leader_name(deadline=time.monotonic() + 1.5 * connector.dialer.timing.ask_seconds)
+        connector.dialer.timing = dataclasses.replace(timings.PATIENT, ask_seconds=0.5)
+        first = await connector.leader_name(deadline=time.monotonic() + 0.75)
         may_answer.set()
         return [first, *[await connector.leader_name(deadline=time.monotonic() + 30) for _ in range(2)]]
 

@@ -48,7 +48,7 @@ def test_member_without_data_only_accepts_a_cluster_that_includes_it(tmp_path):
 
 @pytest.mark.parametrize(("members", "founds"), [({}, True), ({"c": Change(1, "db3")}, False)])
 def test_member_does_not_bootstrap_if_an_empty_peer_knows_of_added_members(tmp_path, members, founds):
-    given = settings.parse(tmp_path, ADDRESS, f"a={ADDRESS},b={ADDRESS}:17667")
+    given = settings.parse(tmp_path, ADDRESS, f"a={ADDRESS},b={ADDRESS}:17667", network_latency_ms=LATENCY_MS)
 
     async def story():
         other = Proxy(None, lambda _: None)
