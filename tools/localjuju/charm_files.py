@@ -75,9 +75,9 @@ def install(charm: Charm, target: Path) -> None:
     """Replace a unit's charm directory with this charm's files, preserving the charm's stored state."""
     state_file = target / ".unit-state.db"
     state = state_file.read_bytes() if state_file.exists() else None
-    if target.exists():
-        shutil.rmtree(target)
-    shutil.copytree(charm.folder, target, symlinks=True)
+    # A service that is restarting can create __pycache__ directories here at any time.
+    shutil.rmtree(target, ignore_errors=True)
+    shutil.copytree(charm.folder, target, symlinks=True, dirs_exist_ok=True)
     if state is not None:
         state_file.write_bytes(state)
 

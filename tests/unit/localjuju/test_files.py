@@ -65,6 +65,23 @@ def test_installing_a_new_charm_preserves_ops_stored_state(tmp_path):
     assert not (target / "left-over").exists()
 
 
+def test_a_charm_is_installed_while_a_restarting_service_writes_byte_code(tmp_path, monkeypatch):
+    charm = charm_files.stage(pulse_run.CHARM, tmp_path / "staged", 0)
+    target = tmp_path / "unit"
+    charm_files.install(charm, target)
+    remove_directory = os.rmdir
+
+    def remove_and_write_byte_code(*arguments, **options):
+        remove_directory(*arguments, **options)
+        (target / "src/__pycache__").mkdir(parents=True, exist_ok=True)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "rmdir", remove_and_write_byte_code)
+        charm_files.install(charm, target)
+
+    assert (target / "src/charm.py").read_text() == (charm.folder / "src/charm.py").read_text()
+
+
 @pytest.mark.parametrize("content", [None, {"dispatch": "x"}, {"metadata.yaml": "name: x"}])
 def test_path_without_a_valid_charm_is_refused(tmp_path, content):
     path = tmp_path / "bad.charm"
