@@ -1,6 +1,7 @@
 """A worker that interrupts slow work with SIGALRM, as job queues do, then rolls back and continues.
 
-Only Python 3.14 can leak a lock at such an exception (https://github.com/python/cpython/issues/148874).
+Python 3.14 can leak a lock at such an exception (https://github.com/python/cpython/issues/148874). To test that case,
+run `tox -e py314 -- -m long tests/functional/test_released_programs.py -k timeouts`.
 """
 
 import subprocess
