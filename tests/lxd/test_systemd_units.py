@@ -90,10 +90,10 @@ def machines(cluster_uuid, tmp_path):
 def test_the_units_serve_and_back_up_through_restarts_and_a_lost_quorum(machines):
     first, second, third = machines
     first.follow("Run the member as a service")
-    first.until("systemctl show shop-member --value --property StatusText | grep answer")
+    first.until("systemctl show shop-member --value --property StatusText | grep respond")
     real_lxd.lxc("restart", first.name)
     first.until("systemctl is-active multi-user.target")
-    first.until("systemctl show shop-member --value --property StatusText | grep answer")
+    first.until("systemctl show shop-member --value --property StatusText | grep respond")
     assert first.show("ActiveState") == "activating"
     second.follow("Run the member as a service")
     third.follow("Run the member as a service")
