@@ -198,8 +198,8 @@ def test_pip_installs_the_project_and_it_runs_the_readme_without_the_checkout(so
 
 
 def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, checkout, tmp_path):
-    if not releases.machine_has_libdqlite():
-        pytest.skip("this needs `scripts/setup --system-libdqlite`")
+    if not releases.machine_has_libdqlite(11802):
+        pytest.skip("pip falls back only to libdqlite 1.18.2 or later: run `scripts/setup --system-libdqlite`")
     python = installed(tmp_path, wheel)
     subprocess.run([*member_processes.SHELL, python, "-c", PRICES], cwd=tmp_path, env={}, check=True)
     pip = [sys.executable, "-m", "pip", "--python", python]

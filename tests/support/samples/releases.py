@@ -60,7 +60,7 @@ def _extract(commit, folder, *parts):
     subprocess.run(["tar", "x", "-C", folder], input=packed.stdout, check=True)
 
 
-def machine_has_libdqlite():
+def machine_has_libdqlite(min_version_number=11800):
     """Check in a new process, because in this one the library's name may resolve to the loaded engine."""
-    probe = "import ctypes; assert ctypes.CDLL('libdqlite.so.0').dqlite_version_number() >= 11800"
+    probe = f"import ctypes; assert ctypes.CDLL('libdqlite.so.0').dqlite_version_number() >= {min_version_number}"
     return subprocess.run([sys.executable, "-c", probe], capture_output=True, check=False).returncode == 0
