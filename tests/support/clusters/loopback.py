@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shutil
@@ -76,7 +77,9 @@ class Cluster:
     def __exit__(self, *_: object) -> None:
         for process in self._processes.values():
             if process.poll() is None:
-                process.send_signal(signal.SIGCONT)
+                # A child, such as the one that compiles a job package, would otherwise keep writing to `root`.
+                process.send_signal(signal.SIGSTOP)
+                _kill_children(process.pid)
                 process.kill()
                 process.wait()
 
@@ -341,6 +344,17 @@ class Cluster:
             return "\n".join((self.root / f"{n}.log").read_text().splitlines()[-15:])
         except FileNotFoundError:
             return ""
+
+
+def _kill_children(pid: int) -> None:
+    """Kill the children of a process's main thread, unless the process has already exited."""
+    try:
+        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+    except (FileNotFoundError, ProcessLookupError):
+        return
+    for child in children:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(int(child), signal.SIGKILL)
 
 
 def _dies_with_us() -> list[str]:
