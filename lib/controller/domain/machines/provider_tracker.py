@@ -51,6 +51,8 @@ class ProviderTracker:
         self._lxd_problem: str | None = None
         self._loaded = asyncio.Event()
         self._changed = asyncio.Event()
+        self._packing = asyncio.Lock()
+        self._is_packed = False
 
     @property
     def problem(self) -> str | None:
@@ -65,6 +67,7 @@ class ProviderTracker:
         cluster = self._databases.identity.cluster_uuid
         config = await self._config.all()
         if url := config[LOCAL_PROVIDER]:
+            await self._pack_agent()
             return LocalProvider(url, {"controller": cluster, "model": model}, asker, config[LOCAL_PROVIDER_CA])
         await self._loaded.wait()
         if self._project is None or self._settings is None:
@@ -85,6 +88,13 @@ class ProviderTracker:
                 if await self._load():
                     self._changed.set()
                     await until_done(lambda: self._databases.database(CONTROLLER).run(store.announce_machine_changes))
+
+    async def _pack_agent(self) -> None:
+        """Pack the agent's code in a thread. On the event loop, this could take long enough to lose the leases."""
+        async with self._packing:
+            if not self._is_packed:
+                await asyncio.to_thread(agent_files.code)
+                self._is_packed = True
 
     async def _load(self) -> bool:
         """Read the file, and return whether the settings have changed. A bad file leaves the previous ones in use."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import threading
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -63,6 +64,21 @@ def test_local_provider_takes_precedence_and_the_status_reports_it(tmp_path: Pat
             await until(lambda: tracker.note == provider_tracker.OVERRIDDEN)
 
     asyncio.run(story())
+
+
+def test_the_agent_is_packed_once_off_the_event_loop_for_the_local_provider(tmp_path: Path, monkeypatch):
+    packing_threads = []
+    monkeypatch.setattr(agent_files, "code", lambda: packing_threads.append(threading.current_thread()))
+
+    async def story():
+        async with tracking(tmp_path) as (tracker, _, database):
+            await ControllerConfig(database).set({LOCAL_PROVIDER: "unix:///cloud"})
+            await asyncio.gather(*(tracker.find(MODEL, "") for _ in range(5)))
+
+    asyncio.run(story())
+
+    assert len(packing_threads) == 1
+    assert packing_threads[0] is not threading.main_thread()
 
 
 def test_an_outage_is_a_problem_until_it_ends(tmp_path: Path):
