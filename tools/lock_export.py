@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from packaging.markers import Marker
+from packaging.version import Version
 
 ROOT = Path(__file__).parents[1]
 FILES = {
@@ -45,7 +46,11 @@ def render(lock: str, group: str) -> str:
     if bases := _BASES[group]:
         lines.append(f"-r {os.path.relpath(FILES[bases[-1]], Path(FILES[group]).parent)}")
         packages = [entry for entry in packages if not any(_is_needed(entry, base) for base in bases)]
-    lines += [f"{entry['name']}=={entry['version']}" for entry in packages]
+    # Poetry may lock a second, newer version for the newer Pythons. Only the oldest one installs on all of them.
+    versions: dict[str, list[str]] = {}
+    for entry in packages:
+        versions.setdefault(entry["name"], []).append(entry["version"])
+    lines += [f"{name}=={min(locked, key=Version)}" for name, locked in versions.items()]
     return "\n".join(lines) + "\n"
 
 

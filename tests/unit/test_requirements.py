@@ -65,6 +65,15 @@ def test_requirements_are_exported_from_the_lock_file(group: str, name: str):
     )
 
 
+def test_a_package_that_is_locked_twice_is_exported_in_the_version_for_the_oldest_python():
+    lock = """package = [
+        {name = "django", version = "10.0", groups = ["main"], markers = 'python_version >= "3.14"'},
+        {name = "django", version = "5.2", groups = ["main"], markers = 'python_version < "3.14"'},
+    ]"""
+
+    assert lock_export.render(lock, "main").splitlines()[1:] == ["django==5.2"]
+
+
 @pytest.mark.parametrize("group", ["dev", "packing", "integration"])
 def test_every_dependency_of_a_group_is_exported(group: str):
     groups = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["poetry"]["group"]
