@@ -77,6 +77,8 @@ def test_programs_see_what_they_saw_on_each_release(libraries, tmp_path_factory,
                 facts[version] |= {f"{place} {kind} {key}": fact for key, fact in noted.items()}
 
     check(facts)
+    if module == "timeouts":  # A worker that failed on every version would also compare equal.
+        assert [fact for key, fact in facts["today"].items() if key.endswith("exit status")] == ["0"]
 
 
 def test_jobs_see_what_they_saw_on_each_release(libraries):
