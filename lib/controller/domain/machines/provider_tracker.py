@@ -67,7 +67,8 @@ class ProviderTracker:
         cluster = self._databases.identity.cluster_uuid
         config = await self._config.all()
         if url := config[LOCAL_PROVIDER]:
-            with contextlib.suppress(OSError):  # Only starting an instance needs the code, and it packs it again.
+            # Instances can be listed and stopped without the agent's code. Starting one retries the packing.
+            with contextlib.suppress(OSError):
                 await self._pack_agent()
             return LocalProvider(url, {"controller": cluster, "model": model}, asker, config[LOCAL_PROVIDER_CA])
         await self._loaded.wait()

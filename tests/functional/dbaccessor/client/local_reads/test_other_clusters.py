@@ -44,7 +44,8 @@ def test_with_0_3_0_members_reads_are_local_only_under_an_upgraded_leader(tmp_pa
         members.wait_for_status(0, lambda status: "older than 0.4.0" in status["local-reads"]["reason"])
         answers.clear()
         deadline = time.monotonic() + 60
-        while "does not serve that purpose" not in (reason := pair.local._session.reader.state.reason):  # From 0.3.0.
+        # The leader runs 0.3.0, so the refusal has that release's wording.
+        while "does not serve that purpose" not in (reason := pair.local._session.reader.state.reason):
             assert pair.value() == 2
             assert time.monotonic() < deadline, reason
 
