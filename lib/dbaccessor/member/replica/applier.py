@@ -80,6 +80,11 @@ class Applier:
         self._thread = threading.Thread(target=self._run, name="dbaccessor-replica", daemon=True)
         self._thread.start()
 
+    @property
+    def is_stopping(self) -> bool:
+        """Return whether `stop` has been called. The thread will exit, even if that call timed out."""
+        return self._stopping.is_set()
+
     def stop(self, timeout_seconds: float) -> bool:
         """Ask the thread to delete the replica and exit. Return whether it did so in time."""
         self._stopping.set()

@@ -72,9 +72,10 @@ class AccessorWithReplica(DbAccessor):
                 node = self._worker.running_node() if self._worker is not None else None
                 if node is not None and self._obstacle():
                     node = None
-                if self._applier is not None and (node is None or self._applier.terms is not node[1]):
+                applier = self._applier
+                if applier is not None and (applier.is_stopping or node is None or applier.terms is not node[1]):
                     await self._stop_applier()
-                elif self._applier is None and node is not None:
+                elif applier is None and node is not None:
                     self._applier = Applier(self._state_dir, *node)
                 else:
                     await ticks.next_tick(_POLL_SECONDS)
