@@ -7,7 +7,6 @@ can be retried after an error, and a lost write is detected.
 import asyncio
 import contextlib
 import itertools
-import json
 import shutil
 import signal
 import sqlite3
@@ -18,13 +17,12 @@ from collections import defaultdict
 from pathlib import Path
 
 import dbaccessor
-from clusters.served_members import Served
+from clusters.served_members import Served, status
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.dbapi.exceptions import CommitInDoubt, Unavailable
 from dbaccessor.standalone import settings
-from dbaccessor.state import status_socket
 from injection import freezing
 from system import memory_limit
 
@@ -84,11 +82,9 @@ class LimitedMembers(Served):
     def is_current(self, n):
         for member in range(3):
             self.process(member)  # This fails immediately if the member was killed.
-        with contextlib.suppress(OSError, ValueError):
-            status = json.loads(status_socket.ask(self.root / str(n)))
-            members = (status.get("cluster") or {}).get("members", ())
-            return [(m["role"], m["lag"]) for m in members] == [("voter", 0)] * 3 and status["local-reads"]["on"]
-        return False
+        document = status(self.root / str(n))
+        members = (document.get("cluster") or {}).get("members", ())
+        return [(m["role"], m["lag"]) for m in members] == [("voter", 0)] * 3 and document["local-reads"]["on"]
 
 
 class Load:
@@ -145,7 +141,12 @@ class Load:
                 assert list(map(tuple, found)) == expected, f"{table} has lost a row or a change"
 
     def check_replicas(self):
-        wait(lambda: all(map(self.members.is_current, range(3))), "all members have caught up")
+        try:
+            wait(lambda: all(map(self.members.is_current, range(3))), "all members have caught up")
+        except AssertionError:
+            for n in range(3):
+                print(f"member {n}: {status(self.members.root / str(n))}")
+            raise
         for n in range(3):
             self.check(dbaccessor.connect(self.members.root / str(n), wait_seconds=DEADLINE_SECONDS))
 
