@@ -48,8 +48,8 @@ def test_replica_is_built_after_a_promotion_while_the_applier_was_slow_to_stop(t
     load_snapshot = Replica.load_snapshot
     stop = Applier.stop
 
-    def take_role(role):
-        roles = [role, Role.VOTER, Role.VOTER]
+    def take_role(own_role):
+        roles = [own_role, Role.VOTER, Role.VOTER]
         worker.members = [Member(n, f"controller-{n}-{n}", role) for n, role in enumerate(roles, 1)]
 
     def load_large_snapshot(replica):
@@ -60,8 +60,9 @@ def test_replica_is_built_after_a_promotion_while_the_applier_was_slow_to_stop(t
 
     def stop_and_promote(applier, timeout_seconds):
         has_stopped = stop(applier, timeout_seconds)
-        take_role(Role.VOTER)
-        stop_timed_out.set()
+        if not has_stopped:
+            take_role(Role.VOTER)
+            stop_timed_out.set()
         return has_stopped
 
     async def wait_for_replica():
