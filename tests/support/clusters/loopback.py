@@ -194,8 +194,8 @@ class Cluster:
     def _permit(self, n: int) -> Path:
         return self.root / f"{n}.run" / "start-permit"
 
-    def snapshot(self, n: int) -> None:
-        """Save a point-in-time copy of the controller's disk for `set_back`."""
+    def snapshot(self, n: int) -> Path:
+        """Save a point-in-time copy of the controller's disk for `set_back`, and return its path."""
         kept = self.root / f"{n}.snapshot"
         shutil.rmtree(kept, ignore_errors=True)
         running = self.alive(n)
@@ -204,6 +204,7 @@ class Cluster:
         shutil.copytree(self.state_dir(n), kept, ignore=shutil.ignore_patterns("*.socket"))
         if running:
             self.signal(n, signal.SIGCONT)
+        return kept
 
     def set_back(self, n: int) -> None:
         """Roll a stopped controller's disk back to its snapshot, as restoring a machine would.

@@ -180,8 +180,14 @@ class World:
 
     def is_for_owner_only(self, name: str) -> bool:
         folder = self.cluster.state_dir(0)
-        found = [folder, *folder.rglob("*")] if name.startswith("/") else [folder, folder / name]
-        return [str(path) for path in found if path.stat().st_mode & 0o077] == []
+        modes = [folder.stat().st_mode]
+        if name.startswith("/"):
+            for path in folder.rglob("*"):
+                with contextlib.suppress(FileNotFoundError):  # The running controller renames its temporary files.
+                    modes.append(path.stat().st_mode)
+        else:
+            modes.append((folder / name).stat().st_mode)
+        return not any(mode & 0o077 for mode in modes)
 
 
 @pytest.fixture
