@@ -11,6 +11,7 @@ import json
 import os
 import sqlite3
 import sys
+import time
 import tomllib
 from pathlib import Path
 
@@ -27,6 +28,28 @@ databases = Databases(MEMBER)
 def connect(database, *arguments, **keywords):
     is_ours = sys._getframe(1).f_globals["__name__"].startswith("dbaccessor.")
     return (standard_connect if is_ours else databases.connect)(database, *arguments, **keywords)
+
+
+class SleepClock:
+    """A replacement for the `time` module whose clock only advances during `sleep`."""
+
+    def __init__(self):
+        self._now = time.time()
+
+    def time(self):
+        return self._now
+
+    def sleep(self, seconds):
+        self._now += seconds
+
+
+@pytest.fixture(autouse=True)
+def eviction_clock(request):
+    """Stop the clock for the diskcache test that would otherwise fail if 50 commits took more than a second."""
+    if request.node.name == "test_custom_eviction_policy":
+        monkeypatch, clock = request.getfixturevalue("monkeypatch"), SleepClock()
+        monkeypatch.setattr("diskcache.core.time", clock)
+        monkeypatch.setattr(request.module, "time", clock)
 
 
 def pytest_runtest_logfinish():
