@@ -13,11 +13,13 @@ import urllib.parse
 from pathlib import Path
 
 import pytest
+import s3transfer
 from boto3.s3.transfer import TransferConfig
 from botocore.awsrequest import AWSResponse
 from botocore.httpsession import URLLib3Session
 from botocore.stub import Stubber
 from ops import testing
+from packaging.version import Version
 from urllib3 import HTTPResponse
 
 import paths
@@ -288,6 +290,8 @@ def test_the_global_aws_endpoint_ignores_a_placeholder_region(aws: FakeAws):
 )
 @pytest.mark.parametrize("operation", ["probe", "upload", "download"])
 def test_any_other_redirect_names_the_region_or_the_target(aws: FakeAws, endpoint, redirect, fact, operation):
+    if (operation, redirect[0]) == ("download", 400) and Version(s3transfer.__version__) < Version("0.19.5"):
+        pytest.skip("an s3transfer older than the charm's may start with HEAD, whose response has no error code")
     aws.redirect = redirect
     operations = {
         "probe": lambda bucket: bucket.try_out("probe"),
