@@ -30,6 +30,7 @@ from fault_run import archives, bank_client, bank_verdict, chain, chain_verdict,
 
 _WAIT_SECONDS = 180
 _SETTLE_SECONDS = 60
+_EXTRA_SECONDS = 400
 _ASK = """
 import json, sys, dbaccessor
 db = dbaccessor.connect(sys.argv[1], database=sys.argv[3], local_reads=False, wait_seconds=60)
@@ -79,6 +80,11 @@ class Stage:
         """Run statements in one transaction on the leader, and return the last one's rows."""
         words = [*self._hosts.enter(0), sys.executable, "-c", _ASK, str(self._directory(0)), script, database]
         return json.loads(subprocess.run(words, stdout=subprocess.PIPE, check=True, timeout=_WAIT_SECONDS).stdout)
+
+    def history(self) -> list[bank_verdict.Line]:
+        """Return what the clients have recorded so far, except for a line that is still being written."""
+        paths = self.root.glob("history-*.jsonl")
+        return [json.loads(line) for path in paths for line in path.read_text().split("\n")[:-1]]
 
     def settle(self, seconds: float) -> bool:
         """Return whether all members become healthy and read locally within the timeout."""
@@ -163,11 +169,15 @@ class Stage:
 
 
 def _disturb(stage: Stage, seconds: float) -> collections.Counter[str]:
-    """Inject each kind of fault in turn. A third of them overlap with a second fault on another member."""
+    """Inject each kind of fault in turn. A third of them overlap with a second fault on another member.
+
+    Some code paths are rare, especially in a mixed cluster or on a slow machine, so the faults continue for up to
+    `_EXTRA_SECONDS` until the clients have exercised them all.
+    """
     choose, faults, done = stage.random, stage.faults(), collections.Counter[str]()
     due: list[str] = []
     ends = time.monotonic() + seconds
-    while time.monotonic() < ends:
+    while (now := time.monotonic()) < ends or (now < ends + _EXTRA_SECONDS and _coverage_gaps(stage.history())):
         due = due or choose.sample(sorted(faults), len(faults))
         planned = [(due.pop(), stage.victim())]
         if planned[0][0] != "kill all" and choose.random() < 1 / 3:
@@ -209,33 +219,40 @@ def run(root: Path, count: int, seconds: float, seed: int, release: str | None =
         items = stage.ask(orders.ITEMS)
         links = stage.ask(chain.LINKS, chain.DATABASE)
         seats = dict(stage.ask(chain.SEATS, chain.DATABASE))
-    history = [json.loads(line) for path in root.glob("history-*.jsonl") for line in path.read_text().splitlines()]
+    history = stage.history()
     counts = bank_verdict.counts(history)
     print(
         f"{count} members, {seconds:g} s, seed {seed}: {len(tokens)} transfers, {faults.total()} faults {dict(faults)}"
     )
     print("\n".join(f"{kind}: {total}, of which local: {local}" for kind, (total, local) in counts.items()))
-    levels = ("linearizable", "request", "bounded", "async", "shape")
-    found += [f"no {kind} read was local" for kind in levels if not counts.get(kind, (0, 0))[1]]
-    workloads = ("migration", "order", "shape on the leader", "shape with types", "shape async")
-    found += [f"the history has no {kind}" for kind in workloads if kind not in counts]
+    print(f"commits by path: {dict(_count_commit_paths(history))}")
     found += bank_verdict.problems(history, tokens)
     found += migrations.problems(history, generation)
     found += orders.problems(history, purchases, items)
     found += chain_verdict.problems(history, links, seats)
-    return found + _untaken_paths(history)
+    return found + _coverage_gaps(history)
 
 
-def _untaken_paths(history: list[bank_verdict.Line]) -> list[str]:
-    """Print how the leaders of this version have committed, and return what the run has failed to exercise."""
+def _count_commit_paths(history: list[bank_verdict.Line]) -> collections.Counter[str]:
+    """Return the number of commits that leaders of this version made on each path."""
     paths = collections.Counter[str]()
     for line in history:
         paths.update(line.get("paths", {}))
-    print(f"commits by path: {dict(paths)}")
-    counts = bank_verdict.counts(history)
-    found = [f"no commit took the path {path}" for path in ("replica", "moved", "shared", "leader") if not paths[path]]
-    found += [f"no {kind} ran on a replica" for kind in chain.TRANSACTIONS if not counts.get(kind, (0, 0))[1]]
-    return found + [f"the history has no {kind}" for kind in chain.WRITES_ALONE if kind not in counts]
+    return paths
+
+
+def _coverage_gaps(history: list[bank_verdict.Line]) -> list[str]:
+    """Return a message for each workload or code path that the run has not exercised."""
+    counts, paths = bank_verdict.counts(history), _count_commit_paths(history)
+    local_kinds = {kind for kind, (_, local) in counts.items() if local}
+    levels = ("linearizable", "request", "bounded", "async", "shape")
+    workloads = ("migration", "order", "shape on the leader", "shape with types", "shape async", *chain.WRITES_ALONE)
+    return [
+        *(f"the history has no {kind}" for kind in workloads if kind not in counts),
+        *(f"no {kind} read was local" for kind in levels if kind not in local_kinds),
+        *(f"no {kind} ran on a replica" for kind in chain.TRANSACTIONS if kind not in local_kinds),
+        *(f"no commit took the path {path}" for path in ("replica", "moved", "shared", "leader") if not paths[path]),
+    ]
 
 
 if __name__ == "__main__":
