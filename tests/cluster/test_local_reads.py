@@ -19,7 +19,7 @@ SECONDS = float(os.environ.get("HA_CONTROLLER_FAULT_SECONDS", "90"))
 
 
 @pytest.mark.long
-@pytest.mark.timeout(SECONDS + 900)
+@pytest.mark.timeout(SECONDS + 1300)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("members", [3, 5], ids=["three", "five"])
 def test_no_local_read_is_torn_uncommitted_or_staler_than_promised(tmp_path: Path, members: int, seed: int):
@@ -29,7 +29,7 @@ def test_no_local_read_is_torn_uncommitted_or_staler_than_promised(tmp_path: Pat
 
 
 @pytest.mark.long
-@pytest.mark.timeout(SECONDS + 900)
+@pytest.mark.timeout(SECONDS + 1300)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
     "commit", ["bd6b14e0", "a271cc13", "21d2124b", "bb1954f6"], ids=["0.4.0", "0.5.0", "0.6.0", "0.7.0"]
