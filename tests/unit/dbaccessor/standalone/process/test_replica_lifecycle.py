@@ -44,7 +44,8 @@ def test_replica_is_built_after_a_promotion_while_the_applier_was_slow_to_stop(t
     worker = SimpleNamespace(identity=identity, members=(), running_node=lambda: (identity, terms))
     accessor = AccessorWithReplica(tmp_path, is_wanted=True, on_worker=lambda _: None)
     accessor._worker = worker
-    stop_timed_out = threading.Event()
+    timed_out_twice = threading.Event()
+    slow_appliers = []
     load_snapshot = Replica.load_snapshot
     stop = Applier.stop
 
@@ -53,16 +54,18 @@ def test_replica_is_built_after_a_promotion_while_the_applier_was_slow_to_stop(t
         worker.members = [Member(n, f"controller-{n}-{n}", role) for n, role in enumerate(roles, 1)]
 
     def load_large_snapshot(replica):
-        if not stop_timed_out.is_set():
+        if not slow_appliers:
             take_role(Role.SPARE)
-            stop_timed_out.wait(30)
+            timed_out_twice.wait(30)
         load_snapshot(replica)
 
     def stop_and_promote(applier, timeout_seconds):
         has_stopped = stop(applier, timeout_seconds)
         if not has_stopped:
             take_role(Role.VOTER)
-            stop_timed_out.set()
+            slow_appliers.append(applier)
+        if len(slow_appliers) == 2:
+            timed_out_twice.set()
         return has_stopped
 
     async def wait_for_replica():
@@ -81,4 +84,5 @@ def test_replica_is_built_after_a_promotion_while_the_applier_was_slow_to_stop(t
 
     asyncio.run(wait_for_replica())
 
-    assert stop_timed_out.is_set()
+    assert timed_out_twice.is_set()
+    assert slow_appliers[0] is slow_appliers[1], "a second applier started before the first one had exited"
