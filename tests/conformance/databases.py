@@ -26,7 +26,8 @@ class Databases:
         self._unused = []
 
     def connect(self, database, *arguments, **keywords):
-        path, is_read_only, _ = files.parse(database)
+        real_path, is_read_only, _ = files.parse(database)
+        path = Path(real_path) if real_path else None
         key = path or (database if "cache=shared" in str(database) else object())
         if path and not path.exists():
             self._names.pop(key, None)

@@ -61,10 +61,7 @@ def connect(
     docs/reference/dbapi.md describes the other arguments. Those from `timeout` onwards are the same as in sqlite3. With
     `like_sqlite3`, the connection behaves like a `dbaccessor.sqlite3` connection.
     """
-    try:
-        clusters.refuse_during_shutdown()
-    except errors.Refused as error:
-        raise exceptions.translate(error) from error
+    refuse_during_shutdown()
     if uri:
         raise exceptions.NotSupportedError(
             "a replicated database has no file, so URIs are not supported: pass `directory`"
@@ -151,3 +148,11 @@ async def connect_async(
 
 async def _require(cluster: clusters.Cluster, database: str, deadline: float) -> None:
     await asyncio.wrap_future(cluster.client.submit(lambda: cluster.client.require_database(database, deadline)))
+
+
+def refuse_during_shutdown() -> None:
+    """Raise ProgrammingError if the interpreter is shutting down."""
+    try:
+        clusters.refuse_during_shutdown()
+    except errors.Refused as error:
+        raise exceptions.translate(error) from error

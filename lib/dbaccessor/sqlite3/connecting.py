@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import os
 import sqlite3
+from pathlib import Path
 from typing import Any, Final
 
 from dbaccessor import errors
@@ -55,6 +56,7 @@ class Connection(stand_in.Connection, metaclass=_AcceptsStandardType):
             stand_in.Connection.__init__(self, session, **options)
             return self
 
+        connecting.refuse_during_shutdown()
         target = _resolve_target(database, cluster)
         target.local.note_opening()
         arguments = target.arguments | cluster
@@ -120,4 +122,4 @@ def _resolve_target(database: files.FileName, cluster: dict[str, Any]) -> files.
             f"{name!r} is not a valid name for a replicated database: use a name such as 'main' or 'app.db', or"
             " redirect this file to the cluster with dbaccessor.sqlite3.redirect"
         )
-    return files.Target(path, {**cluster, "database": name}, RedirectedPath(path))
+    return files.Target(Path(path), {**cluster, "database": name}, RedirectedPath(Path(path)))

@@ -24,7 +24,7 @@ _ANY_OBJECT = "SELECT 1 FROM sqlite_master LIMIT 1"
 class Name(NamedTuple):
     """The file that sqlite3 would open. `path` is None for a database in memory or a temporary one."""
 
-    path: Path | None
+    path: str | None  # Debian 13's Python cannot create a Path during interpreter shutdown.
     is_read_only: bool = False
     creates: bool = True
 
@@ -71,7 +71,7 @@ def parse(database: FileName) -> Name:
         return Name(None)
     is_immutable = options.get("immutable", "").lower() in ("1", "on", "true", "yes")
     mode = options.get("mode")
-    return Name(Path(os.path.realpath(text)), is_immutable or mode == "ro", mode not in ("ro", "rw"))
+    return Name(os.path.realpath(text), is_immutable or mode == "ro", mode not in ("ro", "rw"))
 
 
 def find(database: Any) -> Target | None:
@@ -83,10 +83,10 @@ def find(database: Any) -> Target | None:
     return next((target for target in tuple(redirected) if path and is_same(path, target.path)), None)
 
 
-def is_same(one: Path, other: Path) -> bool:
+def is_same(one: str | Path, other: Path) -> bool:
     """Return whether two paths refer to the same file, which need not exist."""
     with contextlib.suppress(OSError):
-        return one.samefile(other)
+        return os.path.samefile(one, other)  # noqa: PTH121  # See `Name.path`.
     return os.path.realpath(one) == os.path.realpath(other)
 
 

@@ -15,6 +15,7 @@ import threading
 import time
 import types
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Any, Final
 
 from dbaccessor import errors
@@ -152,7 +153,8 @@ def _check_files() -> None:
 
 def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[files.Target]) -> files.Target:
     # sqlite3 does not expand "~", but libraries such as diskcache do. `Path` would also change a URI.
-    path = files.parse(os.path.expanduser(name)).path  # noqa: PTH111
+    real_path = files.parse(os.path.expanduser(name)).path  # noqa: PTH111
+    path = Path(real_path) if real_path else None
     database = arguments["database"]
     is_url = isinstance(name, str) and name.startswith("sqlite") and "://" in name
     if path is None or path.is_dir() or is_url:

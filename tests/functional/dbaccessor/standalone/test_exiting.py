@@ -327,6 +327,26 @@ figures = Figures()
     assert has_facts(done.stderr.splitlines()[-1], "connect before", "atexit")
 
 
+def test_a_finalizer_can_write_to_a_file_that_is_not_redirected(tmp_path):
+    program = """
+import sqlite3, dbaccessor.sqlite3
+dbaccessor.sqlite3.redirect("app.db", "data")
+
+class Figures:
+    def __del__(self):
+        db = sqlite3.connect("local.db")
+        db.execute("CREATE TABLE figures (n)")
+        db.close()
+
+figures = Figures()
+"""
+    options = {"cwd": tmp_path, "env": {**os.environ, "PYTHONPATH": LIBRARY}, "timeout": 50}
+
+    subprocess.run([sys.executable, "-c", program], check=True, **options)
+
+    assert b"CREATE TABLE figures" in (tmp_path / "local.db").read_bytes()
+
+
 def test_a_root_log_handler_can_make_the_first_connection(tmp_path):
     errors, names = stored_by(ROOT_HANDLER, tmp_path)
 
