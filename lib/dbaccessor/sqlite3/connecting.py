@@ -56,7 +56,7 @@ class Connection(stand_in.Connection, metaclass=_AcceptsStandardType):
             stand_in.Connection.__init__(self, session, **options)
             return self
 
-        connecting.refuse_during_shutdown()
+        connecting.refuse_during_shutdown()  # Otherwise, resolving the target could raise ImportError first.
         target = _resolve_target(database, cluster)
         target.local.note_opening()
         arguments = target.arguments | cluster

@@ -328,6 +328,7 @@ figures = Figures()
 
 
 def test_a_finalizer_can_write_to_a_file_that_is_not_redirected(tmp_path):
+    """On Debian 13 (`tox -e debian13`), creating a Path in such a finalizer raises ImportError."""
     program = """
 import sqlite3, dbaccessor.sqlite3
 dbaccessor.sqlite3.redirect("app.db", "data")
