@@ -21,12 +21,17 @@ _SHARED = {
     "test_charm_machines.py": "one unit",
     "test_localjuju_two_units.py": "two units of pulse",
 }
+# One process runs these files in turn. On two cores, the local reads run starves the five members of the progress run,
+# whose writes then miss their deadline.
+_NEVER_CONCURRENT = ("tests/cluster/test_local_reads.py", "tests/cluster/test_progress.py")
 
 
 class Scheduler(LoadScopeScheduling):
     """Sends tests that share a deployment to one process. xdist's own groups have no effect with pytest 9.2."""
 
     def _split_scope(self, nodeid: str) -> str:
+        if nodeid.startswith(_NEVER_CONCURRENT):
+            return "never concurrent"
         file = nodeid.partition("::")[0].rpartition("/")[2]
         return _SHARED.get(file, nodeid)
 
