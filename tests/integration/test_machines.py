@@ -1,5 +1,6 @@
 """Machine faults on LXD containers with a real systemd (tox -e lxd). Only localjuju can inject all of them."""
 
+import asyncio
 import os
 import subprocess
 from pathlib import Path
@@ -24,6 +25,19 @@ async def test_a_rebooted_leader_serves_again(ops_test: OpsTest, app: Applicatio
     rebooted = next(filter(leads, before))
 
     await ops_test.juju("ssh", rebooted["unit"], "sudo", "systemctl", "reboot")
+
+    await agreed(app.units, waits["timeout"], recovered(rebooted))
+
+
+@pytest.mark.parametrize("command", [("exec", "--unit"), ("ssh",)], ids=["exec", "ssh"])
+async def test_a_machine_reboots_while_a_command_is_running(
+    ops_test: OpsTest, app: Application, waits: dict[str, float], command: tuple[str, ...]
+):
+    before = await agreed(app.units, waits["timeout"], lambda view: view["health"] == "healthy")
+    rebooted = before[0]
+
+    async with asyncio.timeout(waits["timeout"]):
+        await ops_test.juju(*command, rebooted["unit"], "sudo systemctl reboot; sleep 600")
 
     await agreed(app.units, waits["timeout"], recovered(rebooted))
 

@@ -212,7 +212,8 @@ class Client:
     def on_unit(self, unit: str, argv: Sequence[str], folder: str = "/root") -> list[str]:
         """Return the command line that runs *argv* on a unit's host. The command dies with its caller."""
         pid = self.call("enter", unit=unit)["pid"]
-        return self.inside([*namespaces.enter_command(pid), "env", "-C", folder, *argv])
+        prefix = namespaces.enter_command(pid, is_container=self.home.has_containers())
+        return self.inside([*prefix, "env", "-C", folder, *argv])
 
     def on_instance(self, instance: str, argv: Sequence[str], folder: str = "/root") -> list[str]:
         """Return the command line that runs *argv* on a cloud instance's host."""

@@ -79,6 +79,10 @@ class Home:
         """The directory where LXD keeps its containers, if the run uses LXD."""
         return self.path / "lxd"
 
+    def has_containers(self) -> bool:
+        """Return whether the run has started LXD, in which case every unit's host is a container."""
+        return self.lxd.exists()
+
     @property
     def control_group(self) -> Path:
         """The control group of the run's containers."""

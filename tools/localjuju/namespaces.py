@@ -160,9 +160,13 @@ def exit_as(status: int) -> NoReturn:
     os._exit(code if code >= 0 else 128 - code)
 
 
-def enter_command(pid: int, *, with_users: bool = False) -> list[str]:
+def enter_command(pid: int, *, with_users: bool = False, is_container: bool = False) -> list[str]:
     """Return a prefix that makes a command run in a process's namespaces and die with its caller."""
     spaces = ["--mount", "--net", "--pid", "--uts", "--ipc"]
     if with_users:
         spaces += ["--user", "--preserve-credentials"]
-    return ["nsenter", "--target", str(pid), *spaces, "--", "setpriv", "--pdeathsig", "KILL", "--"]
+    # When a container shuts down, systemd briefly stops all its processes. nsenter stops itself when its child does,
+    # but is outside the container and misses the SIGCONT. Its unreaped child then keeps the container from exiting.
+    # With no time limit, `timeout` also forks and reports the child's status, but ignores stops.
+    fork_words = ["--no-fork", "--", "timeout", "--foreground", "0"] if is_container else ["--"]
+    return ["nsenter", "--target", str(pid), *spaces, *fork_words, "setpriv", "--pdeathsig", "KILL", "--"]

@@ -120,7 +120,8 @@ class Host:
         """Return the command line that runs *argv* on this host. The command dies with its caller."""
         if not self.pid:
             raise HostFailed(f"host of {self.unit} is down")
-        return [*namespaces.enter_command(self.pid), "env", "-C", folder, *argv]
+        prefix = namespaces.enter_command(self.pid, is_container=self._home.has_containers())
+        return [*prefix, "env", "-C", folder, *argv]
 
     def attach(self, storage: storages.Storage) -> None:
         """Attach a storage volume by moving its directory onto this host's disk, the only one that the unit can see."""
