@@ -22,6 +22,7 @@ TESTS = {
     "held_responses": "tests/functional/dbaccessor/dqlite/test_held_responses.py",
     "large_entries": "tests/functional/dbaccessor/dqlite/test_large_entries.py",
     "confinement": "tests/functional/dbaccessor/member/test_applications.py",
+    "confined_clients": "tests/functional/dbaccessor/member/test_application_clients.py",
 }
 # Each Python gets the sanitizer from its script. Other programs must not inherit it, because dd fails under it.
 PYTEST = "import os, sys, pytest; del os.environ['LD_PRELOAD']; sys.exit(pytest.main())"

@@ -1,40 +1,32 @@
 """What an application's credential can access on real members: each purpose, each request, and unguarded SQL."""
 
-import asyncio
 import contextlib
 import fcntl
-import itertools
-import socket
 import struct
-from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 import pytest
-import sqlalchemy
 
 import dbaccessor
+from clusters.applications import MEMBERS, Application, publish
+from clusters.applications import cluster as cluster
+from clusters.applications import shop as shop
+from clusters.applications import stack as stack
 from clusters.loopback import Cluster
 from controller.unit import unix_http
 from dbaccessor import dbapi, errors
-from dbaccessor.client.sync.dialing import read_exactly
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import RequestType
-from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network import handshake
-from dbaccessor.network.handshake import Answer, Hello, MembershipRequest
-from dbaccessor.network.tls import grants, signing
-from dbaccessor.network.tls.tls_contexts import Keyring
-from dbaccessor.sql import marks, statements, wide_rows
-from dbaccessor.standalone.program import clusters
+from dbaccessor.network.handshake import Hello, MembershipRequest
+from dbaccessor.network.tls import grants
+from dbaccessor.sql import statements, wide_rows
 from samples import releases
-from samples.certificate_authority import NOW, put
+from samples.certificate_authority import put
 
 pytestmark = pytest.mark.skipif(not native.load().pinned, reason="only the engine can confine a connection")
 
-MEMBERS = range(3)
-NUMBERS = itertools.count()
 # Every request in libdqlite's protocol.h, with valid fields, and one that it does not have.
 REQUESTS = {
     "leader": (0, (0,)),
@@ -59,129 +51,6 @@ REQUESTS = {
     "weight": (19, (7,)),
     "unknown": (20, (0,)),
 }
-
-
-class Link:
-    """A raw connection that uses a credential, without any of the client's checks."""
-
-    def __init__(self, stream):
-        self.stream = stream
-
-    def greet(self, hello):
-        self.stream.sendall(handshake.encode(hello))
-        length = handshake.body_length(read_exactly(self.stream, handshake.HEADER.size))
-        return handshake.decode(Answer, read_exactly(self.stream, length))
-
-    def send(self, data):
-        """Return the whole response, or None if the member closes the connection instead."""
-        decoder = wire.Decoder()
-        with contextlib.suppress(EOFError, ConnectionError):
-            self.stream.sendall(data)
-            while True:
-                header = read_exactly(self.stream, 8)
-                decoder.feed(header + read_exactly(self.stream, 8 * wire.HEADER.unpack(header)[0]))
-                if getattr(response := decoder.next(), "done", True):
-                    return response
-        return None
-
-    def ask(self, kind, fields, parameters=()):
-        return self.send(wire.encode(wire.Request(kind, fields, parameters)))
-
-    def execute(self, sql, *parameters):
-        return self.ask(RequestType.EXEC_SQL, (0, sql), parameters)
-
-    def query(self, sql, *parameters):
-        return self.ask(RequestType.QUERY_SQL, (0, sql), parameters)
-
-
-def elected_leader(cluster):
-    """Wait for a leader and return it. On a busy machine, a member may briefly have none."""
-    leader = None
-
-    def is_known():
-        nonlocal leader
-        leader = cluster.leader(0)
-        return leader is not None
-
-    cluster.wait(is_known, "a leader")
-    return leader
-
-
-class Application:
-    """An application with a new credential in `folder`, for a new database."""
-
-    def __init__(self, cluster, folder, stack, *, is_listed=True):
-        self.cluster = cluster
-        self.folder = folder
-        self.database = f"app-{next(NUMBERS)}"
-        if is_listed:
-            cluster.add_application(self.database)
-        self._stack = stack
-        self._keyring = Keyring(folder)
-        credential = signing.new_application_credential(NOW)
-        self.grant = grants.Grant(self.database, credential.authority, max_mib=1, max_connections=20)
-        folder.mkdir()
-        put(folder / "ca.pem", "".join([*cluster.authority.trusted, credential.authority]).encode())
-        put(folder / "cert.pem", credential.certificate.encode())
-        put(folder / "key.pem", credential.key.encode())
-        put(folder / "members", ",".join(map(cluster.address, MEMBERS)).encode())
-
-    def dial(self):
-        plain = socket.create_connection((self.cluster.address(elected_leader(self.cluster)), 17666), 10)
-        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        context = self._keyring.current().client
-        return Link(self._stack.enter_context(context.wrap_socket(plain)))
-
-    def call(self, purpose, **claims):
-        link = self.dial()
-        found = link.greet(Hello(purpose="identity"))
-        return link, link.greet(Hello(purpose=purpose, cluster_uuid=found.cluster_uuid, epoch=found.epoch, **claims))
-
-    def client(self, **claims):
-        link, answer = self.call("client", **claims)
-        assert answer.accepted, answer.reason
-        link.stream.sendall(wire.HELLO)
-        return link
-
-    def opened(self, **claims):
-        link = self.client(**claims)
-        assert link.ask(RequestType.OPEN, (self.database, 0, "")) == wire.Empty()
-        return link
-
-    def reader(self):
-        token = interrupts.new_token()
-        link = self.opened(token=token)
-        link.query(interrupts.query(writes=False), token)
-        return link
-
-
-def publish(cluster, *granted, content=None):
-    for n in MEMBERS:
-        put(cluster.state_dir(n) / "tls" / grants.FILE_NAME, content or grants.render(granted))
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("a"), block=117, tls=True) as cluster:
-        cluster.program = ["-m", "programs.slow_query_controllerd"]
-        cluster.form(len(MEMBERS))
-        yield cluster
-        assert all(map(cluster.alive, MEMBERS))
-
-
-@pytest.fixture
-def stack():
-    with contextlib.ExitStack() as stack:
-        stack.callback(clusters.close_all)
-        yield stack
-
-
-@pytest.fixture
-def shop(cluster, tmp_path, stack):
-    elected_leader(cluster)
-    application = Application(cluster, tmp_path / "shop", stack)
-    publish(cluster, application.grant)
-    return application
 
 
 # The handshake
@@ -417,38 +286,6 @@ def test_the_limit_of_connections_holds_for_one_application_only(shop, cluster, 
     cluster.wait(lambda: shop.dial().greet(Hello(purpose="identity")).accepted, "a free place")
 
 
-def write_in_threads(arguments, count):
-    def write(_):
-        with contextlib.closing(dbaccessor.connect(**arguments, autocommit=True)) as db:
-            for _ in range(3):
-                db.execute("INSERT INTO t VALUES (1)")
-
-    with ThreadPoolExecutor(count) as threads:
-        list(threads.map(write, range(count)))
-
-
-def write_in_tasks(arguments, count):
-    async def write():
-        async with await dbaccessor.connect_async(**arguments) as db:
-            for _ in range(3):
-                await asyncio.gather(*(db.execute("INSERT INTO t VALUES (1)") for _ in range(count)))
-
-    asyncio.run(write())
-
-
-@pytest.mark.parametrize("write", [write_in_threads, write_in_tasks])
-def test_concurrent_writes_share_one_connection_once_half_of_the_limit_is_in_use(shop, write, monkeypatch):
-    others = [shop.opened() for _ in range(shop.grant.max_connections // 2)]
-    others[0].execute(f"CREATE TABLE t (x); {marks.first()}")
-    opened, prepare = [], BaseConnection.prepare
-    monkeypatch.setattr(BaseConnection, "prepare", lambda *a, **k: opened.append(k["writes"]) or prepare(*a, **k))
-
-    write({"tls": shop.folder, "database": shop.database}, 6)
-
-    assert opened.count(True) == 1
-    assert others[0].query("SELECT count(*) FROM t").rows == ((18,),)
-
-
 @pytest.mark.parametrize("content", [b"[]", b"[{damaged"], ids=["removed", "damaged"])
 def test_without_its_grant_a_credential_loses_its_connections_and_the_data_stays(shop, cluster, content):
     links = [shop.opened(), shop.call("terms")[0], shop.call("identity")[0]]
@@ -461,56 +298,6 @@ def test_without_its_grant_a_credential_loses_its_connections_and_the_data_stays
         shop.call("identity")
     publish(cluster, shop.grant)
     assert shop.opened().query("SELECT * FROM t").rows == ((1,),)
-
-
-# Our clients
-
-
-def test_the_client_names_the_only_database(shop):
-    with pytest.raises(dbapi.DatabaseError, match=f"only grants access to the database {shop.database}"):
-        dbaccessor.connect(tls=shop.folder, database="controller").execute("SELECT * FROM controller_node")
-
-
-def test_the_asynchronous_client_writes_and_reads(shop):
-    async def play():
-        with contextlib.closing(await dbaccessor.connect_async(tls=shop.folder, database=shop.database)) as database:
-            await database.run(lambda tx: tx.execute("CREATE TABLE t AS SELECT 1"))
-            return (await database.read("SELECT * FROM t")).scalar()
-
-    assert asyncio.run(play()) == 1
-
-
-def test_sqlalchemy_reflects_migrates_and_searches(shop, stack):
-    engine = sqlalchemy.create_engine(f"dbaccessor:///{shop.database}?tls={shop.folder}")
-    stack.callback(engine.dispose)
-
-    with engine.begin() as connection:
-        run = connection.exec_driver_sql
-        run("CREATE TABLE t (x)")
-        run("ALTER TABLE t ADD COLUMN y INTEGER CHECK (y > 0)")
-        run("CREATE VIRTUAL TABLE texts USING fts5(body)")
-        run("INSERT INTO texts VALUES ('green tea')")
-
-        assert run("SELECT body FROM texts WHERE texts MATCH 'tea' AND body REGEXP '^g'").scalar() == "green tea"
-        assert [column["name"] for column in sqlalchemy.inspect(connection).get_columns("t")] == ["x", "y"]
-
-
-@pytest.mark.long
-def test_a_client_that_knows_one_member_follows_a_rotation_and_a_failover(shop, cluster):
-    leader = elected_leader(cluster)
-    put(shop.folder / "members", cluster.address(leader).encode())
-    connection = dbaccessor.connect(tls=shop.folder, database=shop.database, autocommit=True)
-    connection.execute("CREATE TABLE t AS SELECT 1 AS x")
-
-    cluster.authority.rotate()
-    for n in MEMBERS:
-        cluster.certify(n)
-    cluster.kill(leader)
-    connection.execute("INSERT INTO t VALUES (2)")
-
-    assert connection.execute("SELECT sum(x) FROM t").fetchone()[0] == 3
-    cluster.start(leader)
-    cluster.wait(lambda: cluster.serving(*MEMBERS), "all serve")
 
 
 @pytest.mark.long
