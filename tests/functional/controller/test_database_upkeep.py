@@ -432,8 +432,10 @@ def test_a_restore_outlasts_the_leader_and_a_drop_frees_the_memory_of_every_memb
         def freed():
             return [before[n] - resident_mib(cluster.pid(n)) for n in range(3)]
 
-        cluster.wait(lambda: min(freed()) > 0.8 * mib, "every member has freed the memory")
-        print(f"resident before the drop: {before} MiB; freed: {freed()} MiB")
+        try:
+            cluster.wait(lambda: min(freed()) > 0.8 * mib, "every member has freed the memory")
+        finally:
+            print(f"resident before the drop: {before} MiB; freed: {freed()} MiB")
     cluster.kill(leader)
     cluster.start(leader)
     cluster.wait(lambda: cluster.serving(leader), "a member starts with the drop in its log")
