@@ -432,8 +432,10 @@ def test_a_restore_outlasts_the_leader_and_a_drop_frees_the_memory_of_every_memb
         def freed():
             return [before[n] - resident_mib(cluster.pid(n)) for n in range(3)]
 
+        # A member's other allocations vary by several MiB, regardless of the database's size.
+        tolerance_mib = max(10, 0.2 * mib)
         try:
-            cluster.wait(lambda: min(freed()) > 0.8 * mib, "every member has freed the memory")
+            cluster.wait(lambda: min(freed()) > mib - tolerance_mib, "every member has freed the memory")
         finally:
             print(f"resident before the drop: {before} MiB; freed: {freed()} MiB")
     cluster.kill(leader)
