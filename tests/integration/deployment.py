@@ -58,7 +58,7 @@ class Deployment:
         units = status.apps[APP].units if APP in status.apps else {}
         # Juju also shows an error until it retries a hook that a power cut has interrupted. Its log tells them apart.
         if any(unit.is_error for unit in units.values()):
-            assert not (ON_LOCALJUJU or self.failed_hooks()), "a hook has failed"
+            assert not (ON_LOCALJUJU or self.failed_hooks()), f"a hook has failed: {self.failed_hooks() or units}"
         if self._is_writing:
             self.writers.run_on(name for name, unit in units.items() if unit.is_active and not unit.juju_status.life)
         return units
