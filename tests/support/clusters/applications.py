@@ -95,8 +95,9 @@ class Application:
 
     def call(self, purpose, **claims):
         link = self.dial()
-        found = link.greet(Hello(purpose="identity"))
-        return link, link.greet(Hello(purpose=purpose, cluster_uuid=found.cluster_uuid, epoch=found.epoch, **claims))
+        identity = link.greet(Hello(purpose="identity"))
+        hello = Hello(purpose=purpose, cluster_uuid=identity.cluster_uuid, epoch=identity.epoch, **claims)
+        return link, link.greet(hello)
 
     def client(self, **claims):
         link, answer = self.call("client", **claims)
