@@ -1,7 +1,9 @@
 """The hosts of two units, as a charm and an operator see them. The tests share the units, and must restore them."""
 
 import concurrent.futures
+import contextlib
 import os
+import signal
 import subprocess
 from pathlib import Path
 
@@ -272,6 +274,45 @@ def test_host_going_down_fails_running_action_and_queued_action_runs_after_boot(
 
 def _doing(status):
     return status["applications"]["controller"]["units"]["controller/0"]["juju-status"].get("message", "")
+
+
+@pytest.mark.parametrize("is_running", [True, False], ids=["running", "due"])
+def test_hook_on_a_host_that_is_going_down_runs_after_boot_without_an_error(run, is_running):
+    since = run.client.call("debug-log")["last"]
+    hook_count = len(run.hook_names(0))
+
+    def warnings():
+        return run.client.call("debug-log", since=since, unit="controller/0", level="WARNING")["lines"]
+
+    if is_running:
+        run.hold(0, "update-status")
+        run.client.call("update-status", unit="controller/0")
+        run.wait_held(0)
+    with _delayed_exit(run, 0):
+        run.client.call("reboot", unit="controller/0")
+        pulse_run.until(lambda: not os.path.exists(run.process(0) / "ns/mnt"), 10, "init to start exiting")
+        if is_running:
+            run.let_go(0)
+        else:
+            run.client.call("update-status", unit="controller/0")
+        pulse_run.until(warnings, 10, "the agent to notice that the hook has not finished")
+    run.settle()
+
+    assert [line for line in warnings() if "failed" in line] == []
+    assert run.hook_names(0, hook_count).count("update-status") == (2 if is_running else 1)
+
+
+@contextlib.contextmanager
+def _delayed_exit(run, number):
+    """Keep a killed host from exiting. Its init process waits for a child that a stopped nsenter cannot reap."""
+    command = run.client.on_unit(f"controller/{number}", ["sh", "-c", "echo started; exec sleep 600"])
+    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as process:
+        try:
+            process.stdout.readline()
+            os.killpg(process.pid, signal.SIGSTOP)
+            yield
+        finally:
+            os.killpg(process.pid, signal.SIGKILL)
 
 
 def test_power_cut_runs_start_hook_and_keeps_data(run):

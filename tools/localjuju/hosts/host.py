@@ -98,6 +98,11 @@ class Host:
             raise HostFailed(f"it exited with status {status} before reporting {word!r} (see daemon.log)")
         return line
 
+    def is_up(self) -> bool:
+        """Return whether the host's first process is running and has not started to exit."""
+        # An exiting process leaves its namespaces before the kernel kills the rest of its pid namespace.
+        return os.path.exists(f"/proc/{self.pid}/ns/mnt")  # noqa: PTH110 - Path.exists can raise PermissionError.
+
     async def wait_down(self) -> None:
         """Wait until the host goes down, for any reason."""
         if self._process:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import signal
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -43,8 +42,10 @@ _MAINTENANCE = {
 }
 _MAX_JOBS = 100
 _UNREACHABLE = "connection is shut down"
-# A process that is killed with its host exits a moment before the host is seen to be down.
-_GOING_DOWN_SECONDS = 0.5
+
+
+class _HostDown(Exception):
+    """A hook or job did not finish because its host is going down."""
 
 
 class Agent:
@@ -150,10 +151,11 @@ class Agent:
         async with server:
             if not self.unit.seen.installed:
                 await self._delay(lambda: self.unit.download_seconds)
-            while not self.unit.seen.removed and not self._reboot_requested:
-                self._poked.clear()
-                if not await self._step():
-                    await self._wait()
+            with contextlib.suppress(_HostDown):
+                while not self.unit.seen.removed and not self._reboot_requested:
+                    self._poked.clear()
+                    if not await self._step():
+                        await self._wait()
 
     async def _step(self) -> bool:
         """Run the next hook or job. Return False if there is none."""
@@ -249,7 +251,7 @@ class Agent:
     async def _execute(
         self, context: HookContext, dispatch_path: str, timeout_seconds: float, job: Job | None = None
     ) -> int | str:
-        """Run the charm's entry point. Return its exit status, or why it did not finish."""
+        """Run the charm's entry point. Return its exit status, or why it did not finish. Raises _HostDown."""
         host, unit = self.host, self.unit
         name = context.hook.name if context.hook else dispatch_path.partition("/")[2]
         entry = "dispatch" if (host.charm_folder / "dispatch").exists() else dispatch_path
@@ -274,22 +276,19 @@ class Agent:
     ) -> int | str:
         """Run a program in the charm directory with this hook context. The result is the same as for _execute."""
         self._context = context
+        outcome: int | str
         try:
             process = await self.host.start(argv, env, self.host.charm_inside)
             code = await hook_run.run(process, on_line, limit)
+            outcome = f"it took longer than {limit:.0f} s and was killed" if code is None else code
         except HostFailed as error:
-            return str(error)
+            outcome = str(error)
         finally:
             self._context = None
-        if code is None:
-            return f"it took longer than {limit:.0f} s and was killed"
-        if code == -signal.SIGKILL:
-            # The whole host may be going down. If so, this task is about to be cancelled, and must not start anything
-            # else on the host in the meantime.
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_GOING_DOWN_SECONDS):
-                    await asyncio.Event().wait()
-        return code if self._model.reachable else _UNREACHABLE
+        # A host kills its processes and rejects new ones some time before `wait_down` returns.
+        if outcome != 0 and not self.host.is_up():
+            raise _HostDown
+        return outcome if isinstance(outcome, str) or self._model.reachable else _UNREACHABLE
 
     # Actions and juju-exec
 
