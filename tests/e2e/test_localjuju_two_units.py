@@ -3,7 +3,6 @@
 import concurrent.futures
 import contextlib
 import os
-import signal
 import subprocess
 from pathlib import Path
 
@@ -277,7 +276,7 @@ def _doing(status):
 
 
 @pytest.mark.parametrize("is_running", [True, False], ids=["running", "due"])
-def test_hook_on_a_host_that_is_going_down_runs_after_boot_without_an_error(run, is_running):
+def test_hook_on_a_dying_host_runs_after_boot_without_an_error(run, is_running):
     since = run.client.call("debug-log")["last"]
     hook_count = len(run.hook_names(0))
 
@@ -288,31 +287,42 @@ def test_hook_on_a_host_that_is_going_down_runs_after_boot_without_an_error(run,
         run.hold(0, "update-status")
         run.client.call("update-status", unit="controller/0")
         run.wait_held(0)
-    with _delayed_exit(run, 0):
-        run.client.call("reboot", unit="controller/0")
-        pulse_run.until(lambda: not os.path.exists(run.process(0) / "ns/mnt"), 10, "init to start exiting")
-        if is_running:
-            run.let_go(0)
-        else:
+    with _dying_host(run, 0):
+        if not is_running:
             run.client.call("update-status", unit="controller/0")
         pulse_run.until(warnings, 10, "the agent to notice that the hook has not finished")
+        if is_running:
+            run.let_go(0)
     run.settle()
 
     assert [line for line in warnings() if "failed" in line] == []
     assert run.hook_names(0, hook_count).count("update-status") == (2 if is_running else 1)
 
 
+def test_command_that_cannot_enter_a_dying_host_reports_that_the_host_went_down(run):
+    # The hooks of these units are forked. A command goes through nsenter instead, like a hook in a container.
+    with _dying_host(run, 0):
+        task = run.client.call("exec", unit="controller/0", command="true")["controller/0"]
+
+    assert task["results"]["stderr"] == "ERROR controller/0 went down\n"
+
+
 @contextlib.contextmanager
-def _delayed_exit(run, number):
-    """Keep a killed host from exiting. Its init process waits for a child that a stopped nsenter cannot reap."""
-    command = run.client.on_unit(f"controller/{number}", ["sh", "-c", "echo started; exec sleep 600"])
-    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as process:
+def _dying_host(run, number):
+    """Kill a host, but keep it from exiting: its init process waits for a child that a stopped nsenter cannot reap."""
+    unit = f"controller/{number}"
+    mount_namespace = run.process(number) / "ns/mnt"
+    command = ["setpriv", "--pdeathsig", "KILL", "--", *run.client.on_unit(unit, ["sh", "-c", "kill -STOP $$"])]
+    with subprocess.Popen(command) as process:
         try:
-            process.stdout.readline()
-            os.killpg(process.pid, signal.SIGSTOP)
+            # Each nsenter stops after its child does, so the outermost one stops last.
+            pulse_run.until(lambda: os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOHANG), 10, "nsenter to stop")
+            assert os.path.exists(mount_namespace)
+            run.client.call("reboot", unit=unit)
+            pulse_run.until(lambda: not os.path.exists(mount_namespace), 10, "init to leave its namespaces")
             yield
         finally:
-            os.killpg(process.pid, signal.SIGKILL)
+            process.kill()
 
 
 def test_power_cut_runs_start_hook_and_keeps_data(run):
