@@ -167,6 +167,6 @@ def enter_command(pid: int, *, with_users: bool = False, is_container: bool = Fa
         spaces += ["--user", "--preserve-credentials"]
     # When a container shuts down, systemd briefly stops all its processes. nsenter stops itself when its child does,
     # but is outside the container and misses the SIGCONT. Its unreaped child then keeps the container from exiting.
-    # With no time limit, `timeout` also forks and reports the child's status, but ignores stops.
+    # `timeout 0` sets no time limit. Like nsenter, it forks and reports the child's status, but it ignores stops.
     fork_words = ["--no-fork", "--", "timeout", "--foreground", "0"] if is_container else ["--"]
     return ["nsenter", "--target", str(pid), *spaces, *fork_words, "setpriv", "--pdeathsig", "KILL", "--"]

@@ -99,7 +99,7 @@ class Host:
         return line
 
     def is_up(self) -> bool:
-        """Return whether the host's first process is running and has not started to exit."""
+        """Return whether the host's first process is still in its namespaces."""
         # An exiting process leaves its namespaces before the kernel kills the rest of its pid namespace.
         return os.path.exists(f"/proc/{self.pid}/ns/mnt")  # noqa: PTH110 - Path.exists can raise PermissionError.
 

@@ -45,7 +45,7 @@ _UNREACHABLE = "connection is shut down"
 
 
 class _HostDown(Exception):
-    """A hook or job did not finish because its host is going down."""
+    """A hook or job did not finish because its host was killed."""
 
 
 class Agent:
@@ -285,7 +285,7 @@ class Agent:
             outcome = str(error)
         finally:
             self._context = None
-        # A host kills its processes and rejects new ones some time before `wait_down` returns.
+        # A dying host's processes are killed, and new ones fail to start, before `wait_down` returns.
         if outcome != 0 and not self.host.is_up():
             raise _HostDown
         return outcome if isinstance(outcome, str) or self._model.reachable else _UNREACHABLE
