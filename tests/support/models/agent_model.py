@@ -50,6 +50,9 @@ class NoHost:
         self.pid = 100 + self._machine
         self._down = asyncio.get_running_loop().create_future()
 
+    def is_up(self) -> bool:
+        return not self.dead
+
     async def wait_down(self) -> None:
         assert self._down is not None
         await asyncio.shield(self._down)
