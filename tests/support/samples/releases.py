@@ -13,9 +13,16 @@ from plugins import capabilities
 
 ROOT = Path(__file__).parents[3]
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
-COMMITS = {"0.3.0": "20f16146", "0.4.0": "bd6b14e0", "0.5.0": "a271cc13", "0.6.0": "21d2124b", "0.7.0": "bb1954f6"}
+COMMITS = {
+    "0.3.0": "20f16146",
+    "0.4.0": "bd6b14e0",
+    "0.5.0": "a271cc13",
+    "0.6.0": "21d2124b",
+    "0.7.0": "bb1954f6",
+    "0.8.0": "4dfd1735",
+}
 # These releases build their own engine. Earlier ones used the machine's libdqlite.
-WITH_A_RECIPE = ("a271cc13", "21d2124b", "bb1954f6")
+WITH_A_RECIPE = ("a271cc13", "21d2124b", "bb1954f6", "4dfd1735")
 # The marks for a test of such a release, which may have to build that engine first.
 BUILDING = (pytest.mark.long, pytest.mark.timeout(900))
 WITH_AN_ENGINE = [pytest.param(name, marks=BUILDING) for name, commit in COMMITS.items() if commit in WITH_A_RECIPE]
