@@ -60,8 +60,7 @@ def _update_certificates(
     now = datetime.datetime.now(datetime.UTC)
     pki = certificates.settle(view.app.pki, requests)
     if dying and pki != view.app.pki and _has_other_members({*requests, *app.departed}):
-        # Keep trusting the old CA. A leaving unit installs no new certificate, but may vote until its replacement has
-        # joined.
+        # Keep trusting the old CA. A leaving unit installs no new certificate, but may hold the last copy.
         pki = view.app.pki
     reasons = certificates.due(pki, requests, app.departed, now)
     if not reasons:

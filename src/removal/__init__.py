@@ -1,1 +1,1 @@
-"""Protects the data when units are removed, by waiting for their replacements or by reusing their storage volumes."""
+"""Protects the data when units are removed, by keeping the last copy or by reusing their storage volumes."""

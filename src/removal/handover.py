@@ -1,7 +1,7 @@
 """Takes a leaving unit's node out of the cluster, and blocks the hook until the unit can safely be removed.
 
-The unit waits for its replacements (`replacements`), and for as long as it may hold the last copy of the data
-(`last_copy`). A charm cannot refuse a removal, but Juju proceeds only after the hook has succeeded.
+The unit waits only for as long as it may hold the last copy of the data (`last_copy`), or a scheduled job is running
+on it. A charm cannot refuse a removal, but Juju proceeds only after the hook has succeeded.
 """
 
 from __future__ import annotations
@@ -19,10 +19,9 @@ import db_cluster
 import hook_facts
 import paths
 import unit_status
-from controller.unit import control_client, hold
-from controller.unit.failure import Failure
+from controller.unit import hold
 from jobs import runs
-from removal import last_copy, replacements
+from removal import last_copy
 
 logger = logging.getLogger(__name__)
 
@@ -42,8 +41,6 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
     """
     app = _read_app_bag(charm, relation)
     deadline = time.monotonic() + DEADLINE_SECONDS
-    replacement_wait = replacements.Wait(time.monotonic(), time.time())
-    has_tried_switchover = False
     refusal = None
     last_status = None
     while True:
@@ -51,13 +48,7 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         view = _read_view(charm.unit.name, app, refusal)
         disk = hook_facts.identity()
         is_outside_cluster = not disk.cluster_uuid or disk.has_left
-        voting_status = None if is_outside_cluster else replacement_wait.status(view, time.monotonic())
-        if voting_status is not None and not has_tried_switchover and (successor := replacements.successor(view)):
-            has_tried_switchover = True
-            _switch_over(successor)
-        may_leave = voting_status is None and (
-            is_outside_cluster or last_copy.may_go(view) or last_copy.has_successor(view)
-        )
+        may_leave = is_outside_cluster or last_copy.may_go(view) or last_copy.has_successor(view)
         drain_reason = runs.drain() if may_leave else None
         if may_leave and drain_reason is None:
             has_left, refusal = control_socket.leave(paths.STATE_DIR)
@@ -67,23 +58,15 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         status = unit_status.one_line(
             ops.MaintenanceStatus(f"will leave the cluster after {drain_reason}")
             if drain_reason
-            else voting_status or last_copy.holding(view)
+            else last_copy.holding(view)
         )
         if status != last_status:
             logger.info("unit status: %s", status.message)
             charm.unit.status = last_status = status  # Juju shows this immediately.
-        # The deadline doesn't apply while waiting for a run or for replacements, which have their own time limits.
-        if drain_reason is None and voting_status is None and time.monotonic() >= deadline:
+        # The deadline doesn't apply while waiting for a run, which has its own time limit.
+        if drain_reason is None and time.monotonic() >= deadline:
             raise Unfinished(f"{charm.unit.name} {status.message}")
         time.sleep(POLL_SECONDS)
-
-
-def _switch_over(successor: str) -> None:
-    """Transfer the database leadership. A waiting unit receives no new grants or addresses, so it should not lead."""
-    try:
-        logger.info("%s", control_client.switch_over(paths.STATE_DIR, successor))
-    except Failure as error:
-        logger.info("switchover failed, so this unit is still the database leader: %s", error)
 
 
 def _read_view(unit: str, app: db_cluster.AppBag, refusal: str | None) -> last_copy.View:

@@ -44,16 +44,11 @@ class View:
     held_on: str | None = None
 
     @property
-    def staying_units(self) -> dict[str, str]:
-        """The units that stay, by controller id, including those that the leader unit has not published."""
+    def staying(self) -> frozenset[str]:
+        """The ids of the controllers whose units stay, including those that the leader unit has not published."""
         published = {unit: i for i, unit in self.app.units.items()}
         units = self.goal.alive - {self.unit} if self.goal is not None else ()
-        return {published.get(unit) or db_cluster.assigned_id(unit, self.app): unit for unit in units}
-
-    @property
-    def staying(self) -> frozenset[str]:
-        """The ids of the controllers whose units stay."""
-        return frozenset(self.staying_units)
+        return frozenset(published.get(unit) or db_cluster.assigned_id(unit, self.app) for unit in units)
 
     @property
     def members(self) -> Sequence[Member]:
@@ -93,7 +88,7 @@ def holding(view: View) -> ops.StatusBase:
         reason = "Juju has not reported which units are staying"
     elif view.held_on is not None:
         start_command = f"juju exec --machine {view.held_on} -- sudo rm {paths.STATE_DIR / hold.FILE_NAME}"
-        reason = f"controllerd was stopped on purpose; to start it: {start_command}"
+        reason = f"stopped on purpose: {start_command}"
     elif view.node is None:
         reason = "controllerd does not answer: see `journalctl -u ha-controller`"
     elif not view.members:
@@ -105,8 +100,7 @@ def holding(view: View) -> ops.StatusBase:
         units = ", ".join(natural_order.sort(view.goal.alive - {view.unit}))
         status_class = ops.WaitingStatus
         reason = f"waiting for {units} to join; if that fails, add another unit"
-    force_hint = f"to remove it anyway: juju remove-unit --force {view.unit}"
-    return status_class(f"may hold the last copy of the data: {reason}; {force_hint}")
+    return status_class(f"may hold the last copy of the data: {reason}")
 
 
 def _is_below_quorum(subset: Collection[object], voters: Collection[object]) -> bool:

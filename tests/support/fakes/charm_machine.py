@@ -33,7 +33,7 @@ from dbaccessor.member.policy import headline
 from dbaccessor.network.tls import signing
 from fakes.application_databases import FakeDatabases
 from refresh import restarts
-from removal import handover, replacements
+from removal import handover
 from samples.statuses import typed
 from tls import certificate_secret, certificates
 from topology import Goal
@@ -251,7 +251,6 @@ class Machine:
         monkeypatch.setattr(workload, "ask_for_hook", self._ask_for_hook)
         monkeypatch.setattr(control_socket, "SERVING_TIMEOUT_SECONDS", 0.0)
         monkeypatch.setattr(handover, "DEADLINE_SECONDS", 0.0)
-        monkeypatch.setattr(replacements, "DEADLINE_SECONDS", 0.0)
         monkeypatch.setattr(restarts, "UNWELL_SECONDS", 0.0)
         monkeypatch.setattr(restarts, "TIMEOUT_SECONDS", 0.0)
 

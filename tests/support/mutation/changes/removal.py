@@ -10,12 +10,6 @@ CHANGES = (
         "tests/unit/charm/removal/test_last_copy.py::test_stop_fails_at_its_deadline_and_leaves_controllerd_running",
     ),
     Change(
-        "a removed voter leaves before its replacement has started",
-        "removal.replacements:awaited_units",
-        "lambda view, failed: frozenset()",
-        "tests/unit/charm/removal/test_replacements.py::test_status_names_the_replacements_and_the_deadline",
-    ),
-    Change(
         "a new unit waits for a leader unit that waits for it",
         "removal.early_join:_has_leaving_member",
         "lambda now: False",

@@ -20,8 +20,6 @@ from message_facts import has_facts
 from removal import handover, last_copy
 from topology import Goal
 
-FORCE = f"to remove it anyway: juju remove-unit --force {APP}/0"
-
 
 def names(numbers: str) -> frozenset[str]:
     return frozenset(f"{APP}/{n}" for n in numbers)
@@ -97,6 +95,7 @@ def test_a_staying_unit_counts_under_its_published_controller_id():
         (view("34", node("0")), "waiting", [f"{APP}/3, {APP}/4", "join", "add another unit"]),
         (view("3", None), "blocked", ["controllerd", "not answer", "journalctl -u ha-controller"]),
         (view("3", node("0", leader=None)), "blocked", ["no leader", "start", "other units"]),
+        (dataclasses.replace(view("3", None), held_on="12"), "blocked", ["on purpose", "juju exec --machine 12"]),
         (dataclasses.replace(view("3", None), goal=None), "waiting", ["Juju", "which units are staying"]),
         (
             dataclasses.replace(view("3", node("0", standbys="3")), refusal="did not leave the cluster: busy"),
@@ -109,7 +108,9 @@ def test_holding_status_gives_the_reason_and_the_remedy(seen: last_copy.View, le
     status = last_copy.holding(seen)
 
     assert status.name == level
-    assert has_facts(status.message, "last copy", *facts, FORCE)
+    assert has_facts(status.message, "last copy", *facts)
+    assert "--force" not in status.message
+    assert len(status.message) <= 120, "`juju status` would truncate the remedy"
 
 
 # The hook.
@@ -172,6 +173,18 @@ def test_stop_waits_with_a_status_and_then_leaves(
     assert ("juju exec --machine" if ending == "the hold is released" else f"waiting for {APP}/1 to join") in said
     assert machine.controllerd.requests.count("POST /leave") == 1
     assert out.unit_status == ops.MaintenanceStatus("controllerd stopped")
+    assert not machine.systemd.running
+
+
+@pytest.mark.parametrize("dying", [(0,), (0, 1)])
+def test_voter_leaves_without_waiting_for_a_pending_unit(machine: Machine, last: testing.State, dying):
+    machine.units(*{1, 2, 3}.difference(dying), dying=dying)
+    machine.controllerd.serve(members=3)
+
+    with machine.controllerd:
+        machine.run(machine.context.on.stop(), last)
+
+    assert machine.controllerd.requests.count("POST /leave") == 1
     assert not machine.systemd.running
 
 
