@@ -226,6 +226,7 @@ class AppBag:
         lease_seconds: int = LEASE_DEFAULT,
         extra: Mapping[str, object],
         application: str = "",
+        units: Mapping[str, str] | None = None,
         dying: Collection[str] = (),
         removed: Collection[str] = (),
         pending: Collection[str] = (),
@@ -235,9 +236,10 @@ class AppBag:
     ) -> conf.ControllerConf:
         """Return the controller.conf values for the given controller.
 
-        `dying` are the units that are being removed, but are still in Juju's goal-state. `removed` are no longer in it,
-        and `pending` have not started yet.
+        `units` overrides the published unit names. `dying` are the units that are being removed, but are still in
+        Juju's goal-state, and `pending` have not started yet. `removed` are the ids of the controllers without a unit.
         """
+        units = self.units if units is None else units
         db_state = DbState.parse(self.db_state)
         return conf.ControllerConf(
             controller_id=controller_id,
@@ -248,8 +250,8 @@ class AppBag:
             db_bind_addresses=dict(self.addresses),
             db_unresolved=tuple(self.unresolved),
             departed=tuple(self.departed),
-            leaving=tuple(sorted(i for i, unit in self.units.items() if unit in dying)),
-            removed=tuple(sorted(i for i, unit in self.units.items() if unit in removed)),
+            leaving=tuple(sorted(i for i, unit in units.items() if unit in dying)),
+            removed=tuple(sorted(removed)),
             pending_units=tuple(sorted(pending)),
             db_voters=db_state.voters if db_state else (),
             db_last_index=db_state.last_index if db_state else 0,
@@ -264,7 +266,7 @@ class AppBag:
             metrics=metrics,
             provisional_address=provisional_address,
             failure_domain=failure_domain,
-            units={i: unit for i, unit in self.units.items() if unit},
+            units={i: unit for i, unit in units.items() if unit},
             extra=dict(extra),
         )
 

@@ -28,6 +28,7 @@ from addresses import bind_address, local_addresses, management_space
 from db_cluster import AppBag, UnitBag
 from dbaccessor import conf
 from dbaccessor.epoch import Epoch
+from dbaccessor.state.identity import Members
 from monitoring import endpoint
 from options import Options, Ports
 from topology import Goal
@@ -35,6 +36,7 @@ from topology import Goal
 logger = logging.getLogger(__name__)
 
 _IDENTITY_FILE = "identity.json"
+_MEMBERS_FILE = "members.json"
 
 
 @dataclass(frozen=True)
@@ -70,6 +72,7 @@ class Facts:
 
     `peers` is filled in only on the leader unit. Other units read their peers' databags later in the hook, if they need
     to know whose turn it is to restart. `problem` is the reason why the application databag is unusable, or "".
+    `member_ids` are the controllers that this unit's node has recorded as members of the published cluster.
     """
 
     unit: str
@@ -84,6 +87,7 @@ class Facts:
     leaving: bool = False
     on_disk: conf.ControllerConf | None = None
     disk: Identity = field(default_factory=Identity)
+    member_ids: frozenset[str] = frozenset()
     node_state: str = ""
     problem: str = ""
     metrics: conf.MetricsEndpoint | None = None
@@ -104,11 +108,6 @@ class Facts:
         return self.goal.alive - {self.unit, *self.app.units.values(), *(unit.name for unit in self.relation.units)}
 
     @property
-    def removed_units(self) -> frozenset[str]:
-        """The units that no longer exist, although the leader still lists them."""
-        return frozenset(filter(None, self.app.units.values())) - self.goal.named if self.goal else frozenset()
-
-    @property
     def ports(self) -> Ports:
         """The ports that all controllers use. They never change once published."""
         return self.app.ports if self.app.generation else self.options.ports or Ports()
@@ -118,6 +117,8 @@ def read(charm: ops.CharmBase, event: ops.EventBase) -> Facts:
     """Gather the facts for this hook."""
     state_dir = paths.STATE_DIR
     unit = charm.unit
+    # Read the members before goal-state. Otherwise, a unit that was added in between would seem to have been removed.
+    member_ids = _read_member_ids()
     goal = goal_state()
     # A unit cannot use the peer databags before it has entered the relation, which happens after its install hook.
     relation = None if isinstance(event, ops.InstallEvent) else charm.model.get_relation(db_cluster.ENDPOINT)
@@ -157,6 +158,7 @@ def read(charm: ops.CharmBase, event: ops.EventBase) -> Facts:
         relation=relation,
         app=app,
         own=own_bag,
+        member_ids=member_ids if facts.disk.cluster_uuid == app.cluster_uuid != "" else frozenset(),
         peers=peers(relation, unit, goal) if unit.is_leader() else {},
         problem=problem,
     )
@@ -272,3 +274,12 @@ def identity(folder: Path | None = None) -> Identity:
     except msgspec.DecodeError as error:
         logger.warning("%s cannot be read: %s", _IDENTITY_FILE, error)
     return Identity()
+
+
+def _read_member_ids() -> frozenset[str]:
+    """Return the ids of the controllers that the local node has seen as members, and has not dropped."""
+    try:
+        members = msgspec.json.decode((paths.STATE_DIR / _MEMBERS_FILE).read_bytes(), type=Members)
+    except (OSError, msgspec.DecodeError):
+        return frozenset()
+    return frozenset(member.controller_id for member in members.known if member.role and not member.dropped)

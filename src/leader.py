@@ -30,7 +30,7 @@ def publish(
     on_disk = Rendered(facts.on_disk.generation, db_cluster.digest(facts.on_disk)) if facts.on_disk else Rendered()
     units = {**facts.peers, facts.unit: own}
     today = datetime.datetime.now(datetime.UTC).date()
-    view = topology.View(facts.app, units, facts.goal, on_disk, facts.management.name, today)
+    view = topology.View(facts.app, units, facts.goal, on_disk, facts.management.name, today, facts.member_ids)
     proposal = topology.propose(view, lambda: str(uuid.uuid4()))
     pki = api_links.add(charm, _update_certificates(charm.model, view, proposal.app, status))
     app = dataclasses.replace(proposal.app, pki=pki, ports=facts.ports)
@@ -62,6 +62,8 @@ def _update_certificates(
     if dying and pki != view.app.pki and _has_other_members({*requests, *app.departed}):
         # Keep trusting the old CA. A leaving unit installs no new certificate, but may hold the last copy.
         pki = view.app.pki
+    if view.member_ids.intersection(app.departed) - {*view.app.departed, *pki.issued}:
+        pki = certificates.expired(pki)  # The departing member signed its own certificate.
     reasons = certificates.due(pki, requests, app.departed, now)
     if not reasons:
         return pki

@@ -44,14 +44,16 @@ def _write_and_reload(
     charm: ops.CharmBase, facts: Facts, app: db_cluster.AppBag, address: str, status: HookStatus
 ) -> bool:
     """Write controller.conf and notify controllerd. Return whether the file changed."""
+    units = _name_units(facts, app)
     new_conf = app.conf(
         facts.controller_id,
         network_latency_ms=facts.options.latency_ms,
         lease_seconds=facts.options.lease_seconds,
         extra=facts.on_disk.extra if facts.on_disk else {},
         application=charm.app.name,
+        units=units,
         dying=facts.goal.dying if facts.goal is not None else (),
-        removed=facts.removed_units,
+        removed=_find_removed_ids(facts, app, units),
         pending=facts.pending_units,
         metrics=facts.metrics,
         provisional_address=early_join.provisional_address(facts, app, address),
@@ -68,3 +70,26 @@ def _write_and_reload(
         daemon_state = "is reloading it" if is_notified else "is not running yet"
         logger.info("wrote controller.conf generation %s; controllerd %s", new_conf.generation, daemon_state)
     return changed
+
+
+def _name_units(facts: Facts, app: db_cluster.AppBag) -> dict[str, str]:
+    """Return the unit names for the status by controller id, including those that the leader doesn't list.
+
+    A member may join before the leader publishes it, and remains a member for a while after its unit is gone.
+    """
+    previous = facts.on_disk.units if facts.on_disk is not None else {}
+    unpublished = facts.goal.named - set(app.units.values()) if facts.goal is not None else ()
+    return {
+        **{i: unit for i, unit in previous.items() if i in facts.member_ids or i in app.unresolved},
+        **{db_cluster.assigned_id(unit, app): unit for unit in unpublished},
+        **app.units,
+    }
+
+
+def _find_removed_ids(facts: Facts, app: db_cluster.AppBag, units: dict[str, str]) -> set[str]:
+    """Return the controllers whose units no longer exist, but that have not departed yet."""
+    if facts.goal is None:
+        return set()
+    # A controller whose unit name is "" is expected to return with its storage volume.
+    existing = {i for i, unit in units.items() if not unit or unit in facts.goal.named}
+    return {*units, *facts.member_ids} - {*existing, *app.departed, facts.controller_id}

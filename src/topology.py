@@ -7,6 +7,8 @@ the leader before. The rules are:
   storage volume with data. Once the cluster exists, a visible unit's address is published without waiting.
 - A controller id is removed from the address map only when goal-state no longer lists its unit. The relation cannot be
   used for this, because a leaving unit disappears from it immediately in Juju 3, and never in Juju 4.
+- A member that joined early (`removal.early_join`) may lose its unit before any leader has published it. It departs
+  once no unit is leaving and every unit has published another id.
 - After all units have been removed, the members recorded on a reused volume don't depart until some unit's node has a
   leader. This way, Raft decides whether the attached volumes have the newest data, regardless of the order in which
   they were attached.
@@ -69,7 +71,7 @@ class View:
 
     A unit that goal-state no longer lists is not in `units`, even if it is still in the relation. `space` is the
     configured management space, or "" for none. It is None if the option is invalid, which leaves the published space
-    unchanged.
+    unchanged. `member_ids` are the cluster members that the leader unit's node knew of before `goal` was read.
     """
 
     app: AppBag
@@ -78,6 +80,7 @@ class View:
     rendered: Rendered = Rendered()
     space: str | None = ""
     today: datetime.date = datetime.date.min
+    member_ids: frozenset[str] = frozenset()
 
     @property
     def staying(self) -> Mapping[str, UnitBag]:
@@ -185,6 +188,8 @@ def _with_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
     removed = set(old.units) - set(units)
     if _awaits_storage(view, old):
         units, removed = {**dict.fromkeys(sorted((removed | former) - set(old.departed)), ""), **units}, set()
+    else:
+        removed |= _find_members_without_unit(view, units)
     departed = tuple(sorted({*old.departed, *removed}))
     if removed:
         reasons.append(f"departed: {', '.join(natural_order.sort(removed))} (goal-state no longer lists the unit)")
@@ -194,6 +199,17 @@ def _with_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:
     storages = {i: bag.storage for unit, i in ids.items() if (bag := view.units[unit]).storage}
     new = dataclasses.replace(old, addresses=dict(sorted(addresses.items())), unresolved=unresolved, storages=storages)
     return dataclasses.replace(new, departed=departed, units=units)
+
+
+def _find_members_without_unit(view: View, units: Mapping[str, str]) -> frozenset[str]:
+    """Return the members that no unit can be running, and that have not departed. The view must be complete.
+
+    Any member might belong to a unit that is leaving, or that has not published a valid id yet.
+    """
+    assert view.goal is not None
+    if view.goal.dying or any(bag.controller_id not in units for bag in view.staying.values()):
+        return frozenset()
+    return view.member_ids - {*units, *view.app.departed}
 
 
 def _with_visible_members(view: View, old: AppBag, reasons: list[str]) -> AppBag:

@@ -144,7 +144,7 @@ def due(
     departed_ids = natural_order.sort(set(pki.issued) & set(departed))
     reasons = [f"controller {i} departed with a valid certificate: rotating the CA" for i in departed_ids]
     if pki.authority and today >= pki.renew:
-        reasons.append("the CA expires soon: rotating it")
+        reasons.append("the CA is due for renewal: rotating it")
     for controller_id, applicant in units.items():
         if applicant is None or not applicant.request:
             continue

@@ -21,14 +21,14 @@ from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.raft.disk_log import NO_ENTRY
 from dbaccessor.member.cluster_view import ClusterView
-from dbaccessor.member.policy import headline
+from dbaccessor.member.policy import headline, remedies
 from dbaccessor.member.records import MemberRecords
 from dbaccessor.member.roster import Roster
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import DbState, Identity, controller_of
 from dbaccessor.state.store import Store
 from dbaccessor.status import Headline, Line, Status
-from dbaccessor.support import natural_order, ticks
+from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 
@@ -154,11 +154,12 @@ class CharmHooks:
         notice. Requests back off, so a machine that is merely down causes few hooks.
         """
         now = time.monotonic()
+        member_ids = [controller_of(member.name) for member in cluster_view.members]
         reason = "" if cluster_view.leader else "no leader"
         if conf is None or not (cluster_view.leader or conf.bootstrapped):
             reason = ""  # The first controller is still bootstrapping the cluster.
-        elif silent_ids := set(conf.others) - set(cluster_view.answers):
-            reason = f"no response from controller {', '.join(natural_order.sort(silent_ids))}"
+        elif silent_ids := {*conf.others, *member_ids} - {conf.controller_id, *cluster_view.answers}:
+            reason = f"no response from {remedies.named(conf, silent_ids)}"
         if not reason:
             self._pause_seconds = _FIRST_PAUSE_SECONDS
             self._conf_request_at = None

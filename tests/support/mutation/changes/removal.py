@@ -10,6 +10,12 @@ CHANGES = (
         "tests/unit/charm/removal/test_last_copy.py::test_stop_fails_at_its_deadline_and_leaves_controllerd_running",
     ),
     Change(
+        "a member departs although a unit may be running it",
+        "topology:_find_members_without_unit",
+        "lambda view, units: view.member_ids - set(units)",
+        "tests/unit/charm/removal/test_members_without_unit.py::test_member_stays_while_a_unit_may_be_running_it",
+    ),
+    Change(
         "a new unit waits for a leader unit that waits for it",
         "removal.early_join:_has_leaving_member",
         "lambda now: False",

@@ -127,7 +127,7 @@ def test_an_authority_is_replaced_long_before_it_expires():
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     late = NOW + 9 * YEAR
 
-    assert any(has_facts(reason, "CA", "expires") for reason in certificates.due(pki, units, (), late))
+    assert any(has_facts(reason, "CA", "renewal") for reason in certificates.due(pki, units, (), late))
     after, new, _ = issue(pki, authority, units, now=late)
 
     assert new != authority

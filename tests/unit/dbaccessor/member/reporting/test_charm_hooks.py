@@ -155,7 +155,7 @@ def test_hooks_are_requested_with_backoff_while_a_member_is_silent(
         db_bind_addresses=addresses,
         leaving=("1",) if leader == "leaves" else (),
     )
-    cluster_view: Any = SimpleNamespace(leader=leader, answers=dict.fromkeys(answer))
+    cluster_view: Any = SimpleNamespace(leader=leader, answers=dict.fromkeys(answer), members=())
 
     for now[0] in range(240):
         news.ask_for_a_newer_map(conf, cluster_view)
@@ -171,10 +171,24 @@ def test_lost_leader_brings_the_next_hook_request_forward(monkeypatch: pytest.Mo
     conf = ControllerConf(controller_id="0", generation=1, bootstrapped=True, db_bind_addresses={"1": "10.0.0.11"})
 
     for now[0] in range(1000):
-        cluster_view: Any = SimpleNamespace(leader="controller-0-7" if now[0] < 500 else "", answers={})
+        cluster_view: Any = SimpleNamespace(leader="controller-0-7" if now[0] < 500 else "", answers={}, members=())
         news.ask_for_a_newer_map(conf, cluster_view)
 
     assert [moment for moment in told if moment >= 500][:2] == [508, 516]
+
+
+def test_silent_member_that_the_configuration_omits_causes_a_hook_request(monkeypatch: pytest.MonkeyPatch):
+    now = [0.0]
+    monkeypatch.setattr(charm_hooks.time, "monotonic", lambda: now[0])
+    news, requested_at = hooks(), list[float]()
+    news.notify = lambda: requested_at.append(now[0])
+    conf = ControllerConf(controller_id="0", generation=1, bootstrapped=True)
+    members = (Member(7, "controller-0-7", Role.VOTER), Member(8, "controller-3-8", Role.SPARE))
+
+    for now[0] in range(5):
+        news.ask_for_a_newer_map(conf, SimpleNamespace(leader="controller-0-7", answers={}, members=members))
+
+    assert requested_at == [3]
 
 
 def test_db_state_omits_a_voter_that_the_leader_has_left_behind():
