@@ -13,6 +13,7 @@ from charmlibs import systemd
 
 import control_socket
 import controller_conf
+import dbaccessor
 import hook_facts
 import lxd_options
 import paths
@@ -251,6 +252,9 @@ class Reconciler:
             control_socket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
         if self._node is not None and self._node.version:
             self._unit.set_workload_version(self._node.version)
+        elif isinstance(event, ops.InstallEvent):
+            # Juju shows the newest unit's version as the application's, even if it is empty.
+            self._unit.set_workload_version(dbaccessor.__version__)
         if hold.is_held(paths.STATE_DIR):
             # Show only this status. All others can wait until the operator starts controllerd again.
             self.status.replace(unit_status.held(self._unit.name))

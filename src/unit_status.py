@@ -82,7 +82,9 @@ def of_cluster(status: Status | None, notes: str = "", units: Collection[str] = 
     about yet.
     """
     if status is None:
-        app_status: ops.StatusBase = ops.WaitingStatus("the leader's controllerd does not answer yet")
+        app_status: ops.StatusBase = ops.WaitingStatus(
+            "see the units' status: the leader unit has no report from its own controllerd yet"
+        )
     else:
         app_status = _to_juju_status(status, status.headline.cluster if status.headline is not None else None)
         cluster = status.cluster
@@ -134,7 +136,7 @@ def action_results(status: Status, *, json: bool = True) -> dict[str, str]:
         "epoch": str(cluster.epoch.number),
         "generation": str(status.conf.generation),
         "advice": cluster.advice,
-        "reason": without_node_ids(status.reason),
+        "reason": without_node_ids(status.reason, units=cluster.units),
         "address-notes": "; ".join(status.address_notes),
         **({"json": status.raw} if json else {}),
     }

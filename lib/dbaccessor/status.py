@@ -18,6 +18,7 @@ from dbaccessor.support.node_names import without_node_ids as without_node_ids
 SCHEMA = 1
 NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
 GROWING = f"{NOT_HA}; waiting for the new units to join"
+UNSETTLED = "it has not heard from the leader yet"  # The only `Member.problem` that is not a fault.
 PROVIDER_ADVICE = "see `hactl machines`"
 UNPATCHED = (
     "libdqlite is unpatched, so a statement or a full disk can crash a member: see"
@@ -92,6 +93,11 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     @property
     def silent(self) -> tuple[str, ...]:
         return tuple(member.controller_id for member in self.members if not member.answers)
+
+    @property
+    def units(self) -> dict[str, str]:
+        """The members' Juju unit names, by controller id."""
+        return {member.controller_id: member.unit for member in self.members if member.unit}
 
     def restart_problem(self) -> str | None:
         """Return why this member must not restart now, or None. With one or two members, it can always restart."""

@@ -156,7 +156,7 @@ def test_survivor_names_the_stuck_replacement_and_continues_after_its_removal(cl
     client.call("add-unit", app=APP)
     client.call("remove-unit", units=[UNITS[1]], force=True)
 
-    remedy = f"juju remove-unit --force {UNITS[2]}"
+    remedy = f"writes resume when {UNITS[2]} has started"
     client.wait(lambda _: remedy in operator.message(UNITS[0]), 120, "the status names the replacement")
     assert "revive" not in operator.message(UNITS[0])
     assert remedy in client.exec(UNITS[0], ["hactl", "status"]).stdout

@@ -73,7 +73,7 @@ FAULTS = {
         lambda client: signal(client, "STOP"),
         lambda client: signal(client, "CONT"),
         "waiting: controllerd does not answer yet",
-        "waiting: the leader's controllerd does not answer yet",
+        "waiting: see the units' status: the leader unit has no report from its own controllerd yet",
     ),
     "cut off": Fault(
         lambda client: client.call("cut", units=[UNITS[0]]),

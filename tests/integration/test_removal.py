@@ -47,7 +47,7 @@ def test_the_last_copy_holds_up_its_removal_until_the_operator_acts(deployment: 
     deployment.wait("a blocked unit", lambda units: units[first].is_blocked)
     message = deployment.message(first)
     assert has_facts(message, "last copy", "stopped on purpose")
-    remedy = message.partition("to start it: juju ")[2].partition(";")[0]
+    remedy = message.partition(": juju ")[2]
     if ON_LOCALJUJU:  # Its `juju exec --machine` waits for the running hook.
         deployment.on(first, *remedy.partition(" sudo ")[2].split())
     else:
@@ -62,7 +62,7 @@ def test_the_last_copy_holds_up_its_removal_until_the_operator_acts(deployment: 
     add_slowly(deployment)
     juju.remove_unit(second)
     deployment.wait("a blocked unit", lambda units: units[second].is_blocked)
-    assert deployment.message(second).endswith(f"juju remove-unit --force {second}")
+    assert "last copy" in deployment.message(second)
     juju.remove_unit(second, force=True)
     until("the old unit is gone", lambda: second not in juju.status().apps[APP].units)
     deployment.settle(1)

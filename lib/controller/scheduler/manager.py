@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import re
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -344,12 +345,14 @@ class JobManager:
         """Yield a description of each problem with a job that is not paused."""
         if self._jobs and self._charm_problem is not None:
             yield self._charm_problem
+        cluster = None
         for job, model_name in self._jobs.items():
             if self.mirror.record(job).is_paused:
                 continue
             problem = self._problem_of(job, now)
             if problem is not None:
-                yield f"{title(job.name, model_name)} {problem}"
+                cluster = cluster or self._status().cluster or Cluster()
+                yield f"{title(job.name, model_name)} {_with_unit_name(problem, cluster)}"
             setup = self._setups[job.name]
             if isinstance(setup, Obstacle) and not setup.is_temporary:
                 yield f"{title(job.name, model_name)} is waiting: {setup.reason}"
@@ -382,6 +385,11 @@ def _update_assignment(job_engine: _JobEngine, record: Record, setup: Setup, *, 
         job_engine.announced = state
         assignment.is_leaving = False
         assignment.changed.set()
+
+
+def _with_unit_name(problem: str, cluster: Cluster) -> str:
+    """Name the controller by its Juju unit. Any later mention is part of the job's own error, and stays as it is."""
+    return re.sub(r"\bcontroller (\d+)", lambda name: cluster.units.get(name[1], name[0]), problem, count=1)
 
 
 def _summarize(problems: list[str]) -> str | None:

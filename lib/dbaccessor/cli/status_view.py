@@ -49,8 +49,9 @@ def lines(status: Status, now: datetime.datetime, verbose: bool = False, words: 
     Dqlite ids and the cluster's UUID and epoch are only included with `verbose`. No line depends on the terminal's
     width.
     """
+    units = status.cluster.units if status.cluster is not None else {}
     for line in _lines(status, now, verbose, words):
-        yield line if verbose else Line(without_node_ids(line.plain, words.noun), line.style)
+        yield line if verbose else Line(without_node_ids(line.plain, words.noun, units), line.style)
 
 
 def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) -> Iterator[Line]:

@@ -114,7 +114,11 @@ class Connector:
 
     def _explain(self, problems: str) -> str:
         """Return why the search found no leader. `problems` describes what went wrong at each address."""
-        return "no member is the leader" + (f" ({problems})" if problems else "")
+        if responding := ", ".join(sorted(address for address, problem in self._problems.items() if not problem)):
+            summary = f"no member is the leader, so the cluster may have no quorum; responding: {responding}"
+        else:
+            summary = "no member is the leader"
+        return f"{summary} ({problems})" if problems else summary
 
     async def leader_name(self, *, deadline: float) -> str:
         """Return the leader's Raft name as soon as any controller reports it, or "" if none does by the deadline."""

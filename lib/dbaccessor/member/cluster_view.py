@@ -18,10 +18,10 @@ from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.policy import epochs
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.identity import Identity, controller_of
+from dbaccessor.status import UNSETTLED
 
 _ROLES = {str(role): role for role in Role}
 _NOT_FOLLOWING = "it is not following the leader; if this persists, restart it"
-_UNSETTLED = "it has not heard from the leader yet"
 _UNUSED_DATA = "it is running but not using its data, for example after a restore; see its own status for what to do"
 _LAGGING = "it is not storing new writes; if this persists, check its disk and whether large packets reach it (MTU)"
 _REFUSING = "it is rejecting new writes while it waits for a snapshot or older entries; if this persists, see its log"
@@ -89,7 +89,7 @@ class ClusterView:
         """Return the problem of each responding but unhealthy member, by Dqlite id. A member's own report wins."""
         # An unsettled member needs no help, but the quorum cannot rely on it yet.
         problems = {
-            a.dqlite_id: _UNSETTLED if controller_id in self.unsettled else _NOT_FOLLOWING
+            a.dqlite_id: UNSETTLED if controller_id in self.unsettled else _NOT_FOLLOWING
             for controller_id, a in self.answers.items()
             if controller_id not in self.outdated and a.dqlite_id in self.alive and self._is_not_following(a)
         }

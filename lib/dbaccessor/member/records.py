@@ -151,10 +151,13 @@ class MemberRecords:
         # `previous_members`) or has departed (omitted from `possible_members`).
         joining = [Known(r.controller_id, r.name, r.address) for r in rows if r.name not in current_members]
         joined_ids = {k.controller_id for k in current_members.values()}
+        # Also forget a member that has left with its unit, or a later epoch would report it as dropped. Its row keeps
+        # it in `joining` until its removal is committed, and controller.conf lists it until it has departed.
+        leaving_ids = conf.db_bind_addresses.keys() & {*conf.leaving, *conf.removed}
         previous_members = [
             k
             for k in known_members.members.known
-            if not k.dropped and (k.name in current_members or k.controller_id not in joined_ids)
+            if not k.dropped and (k.name in current_members or k.controller_id not in joined_ids | leaving_ids)
         ]
         listed_ids = {k.controller_id for k in (*dropped, *current_members.values())}
         possible_members = [k for k in (*previous_members, *joining) if k.controller_id not in conf.departed]

@@ -9,6 +9,7 @@ import ops
 import pytest
 
 import control_socket
+import dbaccessor
 import paths
 import workload
 from db_cluster import UnitBag
@@ -26,6 +27,10 @@ def test_install_writes_the_service_and_hactl_and_starts_nothing(machine: Machin
     units = {f"system/{name}" for name in (workload.SERVICE, services.SOCKET, services.SERVICE, services.SLICE)}
     assert set(machine.content()) == {"bin/hactl", "needrestart.conf", *units, at_boot, "state/job-settings.json"}
     assert machine.systemd.calls == ["daemon-reload"]
+
+
+def test_install_sets_the_version_before_controllerd_runs(machine: Machine):
+    assert machine.run(machine.context.on.install(), state(None)).workload_version == dbaccessor.__version__
 
 
 def test_the_start_hook_starts_the_service(machine: Machine):

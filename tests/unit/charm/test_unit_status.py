@@ -57,7 +57,11 @@ def test_of_node_warns_of_a_libdqlite_that_corrupts_data():
 @pytest.mark.parametrize(
     ("status", "notes", "shown"),
     [
-        (None, "", ops.WaitingStatus("the leader's controllerd does not answer yet")),
+        (
+            None,
+            "",
+            ops.WaitingStatus("see the units' status: the leader unit has no report from its own controllerd yet"),
+        ),
         (said(LEADER, Line("active", "3 voters")), "", ops.ActiveStatus("3 voters")),
         (said(LEADER, Line("active", "3 voters")), "c/3 leaving", ops.ActiveStatus("3 voters; c/3 leaving")),
         (said(BLOCKED), "c/3 leaving", ops.BlockedStatus(f"{BLOCKED.text}; c/3 leaving")),

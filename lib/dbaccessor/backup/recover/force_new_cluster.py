@@ -18,7 +18,7 @@ from dbaccessor.backup.recover.comparison import Candidate, Plan
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite import node, node_dir
 from dbaccessor.dqlite.raft import disk_log
-from dbaccessor.modes import Rule
+from dbaccessor.modes import Mode, Rule
 from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer
 from dbaccessor.network.inquiry import Inquiry, ask_briefly
@@ -156,8 +156,13 @@ def begin_anew(
         tentative=_tentative(where, backup) if has_rule(where.store.state_dir, Rule.TENTATIVE_RESTORE) else None,
         backup=backup,
     )
+    removed_ids = _find_removed_ids(where.store)
+
+    def build_data(staging: Path) -> tuple[Known, ...]:
+        return tuple(member for member in build(staging, identity) if member.controller_id not in removed_ids)
+
     try:
-        return disk_changes.replace_data(where.store, operation, identity, lambda staging: build(staging, identity))
+        return disk_changes.replace_data(where.store, operation, identity, build_data)
     except (errors.DbAccessorError, OSError, sqlite3.Error) as error:
         current = where.store.identity()
         if current is not None and current.epoch == identity.epoch:
@@ -165,6 +170,15 @@ def begin_anew(
                 f"stopped partway ({error}): the change will be completed when this member next starts"
             ) from error
         raise CannotRecover(f"{failure}, and nothing was changed: {error}") from error
+
+
+def _find_removed_ids(store: Store) -> set[str]:
+    """Return the departed units that this member has seen a leader remove. Old data may still list them as members."""
+    configuration = configuration_of(store.state_dir)
+    if configuration is None or configuration.mode is not Mode.CHARM:
+        return set()
+    known_ids = {member.controller_id for member in store.members().known}
+    return set(configuration.departed) - known_ids if configuration.controller_id in known_ids else set()
 
 
 def _tentative(where: Target, backup: str) -> Tentative:

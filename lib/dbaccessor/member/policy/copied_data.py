@@ -10,7 +10,6 @@ directories, because those two could elect a leader in the old epoch. See docs/e
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Final
 
 from dbaccessor.conf import ControllerConf
@@ -20,7 +19,6 @@ from dbaccessor.member.policy.actions import PutAside, Reconfigure, Wait
 from dbaccessor.member.policy.situation import View
 from dbaccessor.modes import Rule
 from dbaccessor.state.identity import Identity, controller_of
-from dbaccessor.support import natural_order
 
 COPY: Final = "the data directory is a copy or is incomplete, and may lack the newest writes"
 
@@ -32,18 +30,15 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     peers_with_log = [p for p in view.peers if p.holds_data and p.epoch == identity.epoch and not p.empty]
     for peer in peers_with_log:
         if peer.running and peer.last >= local_end > NO_ENTRY:
-            return PutAside(f"{COPY}; {view.noun} {peer.controller_id} has everything that is in the copy")
+            return PutAside(f"{COPY}; {view.named(peer.controller_id)} has everything that is in the copy")
     others = tuple(name for name in view.members if controller_of(name) != identity.controller_id)
     required_ids = {*map(controller_of, others), *conf.others, *conf.db_unresolved}
     if strangers := view.strangers - required_ids - set(conf.departed):
-        reason = (
-            f"{COPY}; the configuration may also be outdated, because it does not list {view.noun}"
-            f" {_format_ids(strangers)}"
-        )
+        reason = f"{COPY}; the configuration may also be outdated, because it does not list {view.named(*strangers)}"
         return Wait("data", reason, remedies.of(conf).newer_conf)
     if silent_ids := required_ids - {p.controller_id for p in view.peers if p.answers}:
-        remedy = f"start {view.noun} {_format_ids(silent_ids)}; if that is not possible, use {recover}"
-        return Wait("data", f"{COPY}; no response from {view.noun} {_format_ids(silent_ids)}", remedy)
+        remedy = f"start {view.named(*silent_ids)}; if that is not possible, use {recover}"
+        return Wait("data", f"{COPY}; no response from {view.named(*silent_ids)}", remedy)
     if doubt := witnesses.doubt(view, required_ids):
         remedy = f"mount its disk or put its data back, then restart it; if that is not possible, use {recover}"
         return cluster_identity.notice(view) or Wait("data", f"{COPY}; {doubt}", remedy)
@@ -54,10 +49,10 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     _, newest_id = max([(local_end, identity.controller_id), *((p.last, p.controller_id) for p in peers_with_log)])
     see_status = f"see {remedies.of(conf).status} there"
     if len(originals) > 1:
-        reason = f"{COPY}; {view.noun}s {_format_ids(originals)} have their original directories, but no leader"
+        reason = f"{COPY}; {view.named(*originals)} have their original directories, but no leader"
         return Wait("data", reason, see_status)
     if newest_id != identity.controller_id:
-        return Wait("data", f"{COPY}; {view.noun} {newest_id} must start first", see_status)
+        return Wait("data", f"{COPY}; {view.named(newest_id)} must start first", see_status)
     reported_end = LastEntry(conf.db_last_term, conf.db_last_index)
     if conf.db_epoch == identity.epoch.number and reported_end > local_end:
         reason = f"{COPY}; the newest log ends at {local_end}, but the charm has recorded {reported_end}"
@@ -65,7 +60,3 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     reason = f"the data directory is a copy or is incomplete, and no member has a newer log ({local_end})"
     # No peer can vouch for the copy of a single member. The original may have grown into a cluster, which must survive.
     return Reconfigure(others, reason, new_id=not others and not conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER))
-
-
-def _format_ids(controller_ids: Iterable[str]) -> str:
-    return ", ".join(natural_order.sort(controller_ids))

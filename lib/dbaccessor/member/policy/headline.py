@@ -10,7 +10,7 @@ from collections import Counter
 from typing import Final
 
 from dbaccessor.member.policy import remedies
-from dbaccessor.status import NOT_HA, Cluster, Headline, Line, Status, without_node_ids
+from dbaccessor.status import GROWING, NOT_HA, UNSETTLED, Cluster, Headline, Line, Status, without_node_ids
 
 # A disk fault or a failure to listen needs an operator, so the unit is "blocked" even if it appears to be serving.
 _BLOCKING: Final = ("disk", "listen")
@@ -43,7 +43,8 @@ def _describe_controller(status: Status) -> Line:
             return Line("blocked" if cluster.advice else "waiting", _with_remedy(cluster.problem, cluster.advice))
         conf_problems = [status.conf.problem] if status.conf.problem else []
         candidates = [*conf_problems, *notes, status.reason, f"controllerd is {status.state}"]
-        return Line("blocked" if is_blocked else "waiting", without_node_ids(next(filter(None, candidates))))
+        text = without_node_ids(next(filter(None, candidates)), units=cluster.units if cluster is not None else {})
+        return Line("blocked" if is_blocked else "waiting", text)
     if is_blocked:
         return Line("blocked", notes[0])
     workers = status.workers
@@ -59,7 +60,9 @@ def _describe_local_member(cluster: Cluster) -> str:
     local = next((m for m in members if m.here), None)
     role = "member" if local is None else "leader" if local.leader else local.role
     text = f"{role}, {sum(m.answers for m in members)}/{len(members)} nodes"
-    return f"{text}; {cluster.problem}" if cluster.problem else text
+    # The application status also reports GROWING, but it is out of date while Juju's leader unit is being replaced.
+    note = GROWING if cluster.advice == GROWING else cluster.problem
+    return f"{text}; {note}" if note else text
 
 
 def _describe_cluster(cluster: Cluster) -> str:
@@ -69,12 +72,14 @@ def _describe_cluster(cluster: Cluster) -> str:
         parts.append(f"may lose {cluster.may_lose}")
     elif not cluster.advice.startswith(NOT_HA):
         parts.append("not HA")
-    if cluster.health != "healthy":
+    # Members that are only joining or changing roles are not a fault. The advice describes them.
+    has_fault = cluster.problem or any(member.problem not in ("", UNSETTLED) for member in cluster.members)
+    if cluster.health != "healthy" and has_fault:
         parts.append(f"{cluster.health}: {cluster.problem}" if cluster.problem else cluster.health)
-    if cluster.dropped:
-        parts.append(f"dropped {', '.join(cluster.dropped)}: keep their machines off")
     if cluster.advice:
         parts.append(cluster.advice)
+    if cluster.dropped:
+        parts.append(f"dropped {', '.join(cluster.dropped)}: keep their machines off")
     return "; ".join(parts)
 
 

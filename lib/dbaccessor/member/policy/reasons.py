@@ -163,7 +163,7 @@ def bootstrapping(conf: ControllerConf) -> str:
 
 
 def no_bootstrap_address(conf: ControllerConf) -> str:
-    return f"{conf.noun} {conf.bootstrap_controller} will bootstrap the cluster but has no address yet"
+    return f"{remedies.named(conf, [conf.bootstrap_controller])} will bootstrap the cluster but has no address yet"
 
 
 def joining(conf: ControllerConf, leader: str, *, resuming: bool) -> str:

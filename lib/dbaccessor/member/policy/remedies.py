@@ -128,7 +128,7 @@ def named(conf: ControllerConf | None, controller_ids: Iterable[str]) -> str:
     ids = natural_order.sort(controller_ids)
     names = [units[i] for i in ids if i in units]
     if without_unit := [i for i in ids if i not in units]:
-        names.append(f"{of(conf).noun} {', '.join(without_unit)}")
+        names.append(f"{of(conf).noun}{'s' if len(without_unit) > 1 else ''} {', '.join(without_unit)}")
     return ", ".join(names)
 
 
@@ -185,10 +185,12 @@ def no_quorum(
     if not lost_ids:
         return f"no quorum until {named(conf, silent)} {'has' if len(silent) == 1 else 'have'} started", ""
     if conf is not None and conf.pending_units and set(lost_ids) <= {*conf.removed, *conf.departed}:
-        pending_units = natural_order.sort(conf.pending_units)
+        # `juju status` shows only 120 characters, which is not enough to name several units.
+        count = len(conf.pending_units)
+        awaited_units = f"{conf.pending_units[0]} has" if count == 1 else f"the {count} new units have"
         return (
-            f"no quorum: waiting for {', '.join(pending_units)} to start, because a new unit may bring newer data",
-            f"to continue without waiting: juju remove-unit --force {' '.join(pending_units)}",
+            f"no quorum: writes resume when {awaited_units} started",
+            "if a new machine is stuck, remove its unit with --force",
         )
     reason, remedy = silence(conf, lost_ids, absences, has_quorum=False, rebooting=rebooting)
     return f"no quorum: {reason}", remedy
@@ -251,9 +253,9 @@ def no_address(conf: ControllerConf) -> tuple[str, str]:
     """Return (problem, remedy) for a controller that has no address in the configuration."""
     me = conf.controller_id
     if me in conf.departed:
-        return f"{of(conf).noun} {me} was removed from the cluster", of(conf).after_removal
+        return f"{named(conf, [me])} was removed from the cluster", of(conf).after_removal
     return (
-        f"the configuration (generation {conf.generation}) does not assign {of(conf).noun} {me} an address",
+        f"the configuration (generation {conf.generation}) does not assign {named(conf, [me])} an address",
         of(conf).address,
     )
 

@@ -57,7 +57,7 @@ def _explain_sole_voter(view: View, conf: ControllerConf, identity: Identity, ru
     ):
         return None
     if witnesses.has_no_entries(other, view):
-        reason = f"{view.noun} {other.controller_id} no longer has the data of {running.co_voter}, the other voter"
+        reason = f"{view.named(other.controller_id)} no longer has the data of {running.co_voter}, the other voter"
     elif other.name == running.co_voter and other.votes is False and other.running and _has_older_log(other, view):
         reason = f"{running.co_voter} does not know that it is a voter, and its log is older than this node's"
     else:

@@ -130,6 +130,8 @@ def _assess_health(
         return "degraded", wait.reason, wait.remedy
     member_problems = [f"{name(m)}: {problems[m.dqlite_id]}" for m in members if m.dqlite_id in problems]
     if silent_ids := [controller_of(m.name) for m in absent_members if m.dqlite_id not in problems]:
+        if not member_problems and all(_is_joining(m, view, conf) for m in absent_members):
+            return "degraded", "", f"waiting for {remedies.named(conf, silent_ids)} to join"
         problem, remedy = remedies.silence(conf, silent_ids, view.absences, rebooting=rebooting_ids)
         return "degraded", problem, "; ".join(filter(None, [remedy, *member_problems]))
     if member_problems:
@@ -138,11 +140,8 @@ def _assess_health(
         if problem := view.running[member.dqlite_id].workers.problem or "":
             return "degraded", f"{name(member)}: {problem}", "see `hactl engine` there"
     if off_target := quorum.off_target(members):
-        return (
-            "degraded",
-            "",
-            f"roles are still changing: {without_node_ids(view.roles.pending, noun) or off_target}",
-        )
+        pending_change = without_node_ids(view.roles.pending, noun, conf.units if conf is not None else {})
+        return "degraded", "", f"roles are still changing: {pending_change or off_target}"
     for member in members:
         if problem := view.running[member.dqlite_id].workers.job_problem or "":
             return "degraded", problem, "see `hactl jobs`"
@@ -153,6 +152,17 @@ def _assess_health(
     if len(members) <= 2:
         return "healthy", "", remedies.too_few_members(conf)
     return "healthy", "", remedies.critical_domains(conf, quorum.critical_domains(members, view.domains)) or ""
+
+
+def _is_joining(member: Member, view: ClusterView, conf: ControllerConf | None) -> bool:
+    """Return whether a silent member's unit is so new that this controller may not have reached its node yet."""
+    controller_id = controller_of(member.name)
+    if conf is None or controller_id in (*conf.leaving, *conf.removed, *conf.departed):
+        return False
+    last_answer = view.last_answers.get(controller_id)
+    has_run = last_answer is not None and last_answer.running
+    is_new = member.role is Role.SPARE or controller_id not in conf.db_bind_addresses
+    return is_new and not has_run and remedies.may_be_rebooting(conf, view.unchanged_seconds.get(controller_id, 0.0))
 
 
 def _build_cluster_section(

@@ -97,7 +97,7 @@ def test_old_copy_does_not_supersede_the_cluster_grown_from_it(cluster):
 
     cluster.start(0)
 
-    cluster.wait(lambda: "does not list controller 1, 2" in wait_reason(cluster, 0), "its configuration is old too")
+    cluster.wait(lambda: "does not list controllers 1, 2" in wait_reason(cluster, 0), "its configuration is old too")
     cluster.configure(range(3))
     cluster.wait(lambda: cluster.serving(0, 1, 2) and cluster.role_counts(1) == (3, 0, 0), "it is a member again")
     assert rows(cluster, range(3)) == [1, 2]

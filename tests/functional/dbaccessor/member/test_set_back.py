@@ -122,7 +122,7 @@ def test_status_names_members_running_on_replaced_disks_and_its_remedy_works(tmp
 
         def is_named(n: int) -> bool:
             shown = cluster.status(n).get("cluster") or {}
-            return "data on controller 1, 2" in shown.get("problem", "") and "on controller 0" in shown["advice"]
+            return "data on controllers 1, 2" in shown.get("problem", "") and "on controller 0" in shown["advice"]
 
         cluster.wait(lambda: all(map(is_named, range(3))), "every status names them")
         cluster.kill(1, 2)

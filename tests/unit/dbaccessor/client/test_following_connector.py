@@ -11,7 +11,7 @@ from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer, Sighting
 
 
-def test_error_names_current_members_before_former_ones(monkeypatch):
+def test_error_names_responding_then_silent_then_former_members(monkeypatch):
     async def ask(conversation, entry=0):
         if conversation.address != "db1":
             raise dial.DialError(f"{conversation.address} is silent")
@@ -24,5 +24,5 @@ def test_error_names_current_members_before_former_ones(monkeypatch):
 
     monkeypatch.setattr(dial.Conversation, "ask", ask)
 
-    with pytest.raises(errors.NotReady, match=r"\(db4 is silent; no longer listed: db2 is silent\)"):
+    with pytest.raises(errors.NotReady, match=r"no quorum.* db1 \(db4 is silent; no longer listed: db2 is silent\)"):
         asyncio.run(search())

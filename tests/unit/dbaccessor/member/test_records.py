@@ -179,6 +179,21 @@ def test_a_node_is_forgotten_when_its_controller_has_joined_with_another_one(
     assert found == {ME.name: "", "controller-1-9": "10.0.0.11", "controller-2-3": "", "controller-3-4": ""}
 
 
+def test_member_of_a_removed_unit_is_forgotten_once_its_removal_is_committed(tmp_path: Path, monkeypatch):
+    """1 has left, 2 still has its row, 3 is still a member, and only members.json can tell the charm about 4."""
+    records = records_of(Store(tmp_path), AddressBook())
+    records.roster.known.save(known=tuple(Known(i, f"controller-{i}-9", role="voter") for i in "1234"))
+    rows = (node_rows.NodeRow("2", "controller-2-9", "", 5),)
+    monkeypatch.setattr(node_rows, "rows", lambda _: asyncio.sleep(0, (rows, ())))
+    members = (MemberFact(1, ME.name, "voter"), MemberFact(9, "controller-3-9", "voter"))
+    addresses = {i: f"10.0.0.1{i}" for i in "0123"}
+    conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses=addresses, removed=tuple("1234"))
+
+    asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, members)), conf))
+
+    assert [member.controller_id for member in Store(tmp_path).members().known] == ["0", "2", "3", "4"]
+
+
 def test_truncation_of_uncommitted_entries_is_not_a_missing_segment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     store = Store(tmp_path)
     store.data_dir.mkdir()

@@ -150,3 +150,19 @@ def test_no_directory_is_marked_while_a_quorum_may_still_object(tmp_path: Path, 
     force_new_cluster.supersede([Candidate(tmp_path, tmp_path / "dqlite", tmp_path, other, members=members)], winner)
 
     assert (Store(tmp_path).identity().superseded is not None) == is_marked
+
+
+@pytest.mark.parametrize(
+    ("known_ids", "dropped_ids"),
+    [("023", ["2", "3"]), ("", ["1", "2", "3"])],
+    ids=["a leader removed 1 but not 2", "this unit was never a member"],
+)
+def test_restore_does_not_drop_a_unit_that_has_already_left(tmp_path: Path, known_ids, dropped_ids):
+    write_conf(tmp_path, application="controller", departed=["1", "2"])
+    store = Store(tmp_path)
+    store.save_members(Members(known=tuple(Known(i, f"controller-{i}-7") for i in known_ids)))
+    in_backup = tuple(Known(i, f"controller-{i}-7") for i in "123")
+
+    force_new_cluster.begin_anew(force_new_cluster.target(tmp_path, ME), "restore", 2, lambda *_: in_backup, "failed")
+
+    assert [member.controller_id for member in store.members().known if member.dropped] == dropped_ids

@@ -24,7 +24,7 @@ BOOTED = View(conf=conf(), disk=GOOD, members=NAMES, may_start=False, last_membe
     [
         ({"peers": (member("1"), member("2"))}, None),
         ({"peers": (member("1"), silent("2"))}, "controller 2"),
-        ({"peers": (silent("1"), silent("2"))}, "controller 1, 2"),
+        ({"peers": (silent("1"), silent("2"))}, "controllers 1, 2"),
         ({"peers": (member("1"),)}, "controller 2"),
         ({"peers": (member("1"), blank("2"))}, "controller 2 (responding, but without data from this epoch)"),
         (

@@ -288,7 +288,7 @@ def test_silence_shorter_than_the_hold_is_an_election():
     assert isinstance(decide(view), Serve)
 
 
-@pytest.mark.parametrize(("newest", "replaced"), [("0", "controller 1, 2"), ("1", "controller 0, 2")])
+@pytest.mark.parametrize(("newest", "replaced"), [("0", "controllers 1, 2"), ("1", "controllers 0, 2")])
 def test_members_that_run_on_replaced_data_are_named_with_the_remedy(newest: str, replaced: str):
     rejoined = tuple(name if str(n) == newest else f"controller-{n}-20{n}" for n, name in enumerate(NAMES))
     logs = {i: (LastEntry(9, 90), rejoined) if i == newest else (LAST, NAMES) for i in "012"}

@@ -207,7 +207,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Wait,
         "join",
-        "no leader among the responding members: controller .*",
+        "no leader among the responding members: controllers? .*",
         lambda v: joins(v) and bool(holders(v)),
     ),
     (
@@ -237,7 +237,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
         "data",
         (
             "the data directory is a copy or is incomplete, .*;"
-            " (no response from controller .*|the members are determining .*)"
+            " (no response from controllers? .*|the members are determining .*)"
         ),
         lambda v: v.disk.copied and (v.disk.last != LAST or not v.peers or any(not p.last.index for p in v.peers)),
     ),
@@ -333,7 +333,8 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Wait,
         "leader",
-        "no quorum(: controller [12, ]+ (is|are) not responding| until controller .* (has|have) started|, although .*)",
+        "no quorum(: controllers? [12, ]+ (is|are) not responding"
+        "| until controllers? .* (has|have) started|, although .*)",
         lambda v: leaderless(v) and bool({*own(v).others, *own(v).db_unresolved}),
     ),
     (

@@ -100,7 +100,7 @@ def test_rebuild_with_a_silent_majority_needs_force():
     answer = forced_rebuild.plan(LOST, VOTERS, force=False)
 
     assert isinstance(answer, str)
-    assert has_facts(answer, "controller 1, 2", "not responding", "quorum")
+    assert has_facts(answer, "controllers 1, 2", "not responding", "quorum")
     forced = forced_rebuild.plan(LOST, VOTERS, force=True)
     assert forced == Reconfigure(NAMES[1:], forced.reason)
     assert has_facts(forced.reason, "rebuild-cluster", "forced")

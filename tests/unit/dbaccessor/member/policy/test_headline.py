@@ -8,6 +8,7 @@ import pytest
 
 from dbaccessor.member.policy import headline
 from dbaccessor.member.policy.headline import Headline, Line
+from dbaccessor.status import GROWING, UNSETTLED
 from message_facts import has_facts
 from samples.statuses import typed
 
@@ -80,6 +81,30 @@ def test_a_line_names_controllers_without_their_dqlite_ids():
 
     assert shown.controller.level == "waiting"
     assert has_facts(shown.controller.text, "controller 1", "metadata1 is damaged", "start the others")
+
+
+def test_a_line_names_a_node_by_its_unit():
+    wait = {"for": "data", "reason": "waiting for controller-2-7", "remedy": ""}
+
+    shown = lines("waiting", cluster=cluster(members=(member(2, unit="ha/5"),)), waits=(wait,))
+
+    assert shown.controller.text == "waiting for ha/5"
+
+
+@pytest.mark.parametrize(("problem", "is_fault"), [("", False), (UNSETTLED, False), ("its disk is full", True)])
+def test_cluster_line_says_degraded_only_for_a_fault(problem: str, is_fault: bool):
+    members = (*THREE, member(3, "spare", problem=problem))
+
+    text = lines(cluster=cluster(health="degraded", members=members, advice="the advice")).cluster.text
+
+    assert ("degraded" in text) == is_fault
+    assert text.endswith("the advice")
+
+
+def test_both_lines_report_reduced_fault_tolerance_during_a_replacement():
+    shown = lines(cluster=cluster(ha=False, members=(member(1),), advice=GROWING))
+
+    assert all(has_facts(line.text, "not HA", "new units") for line in (shown.controller, shown.cluster))
 
 
 def test_a_full_disk_blocks_a_member_although_it_has_a_leader():

@@ -114,7 +114,7 @@ def test_member_whose_peers_answer_without_a_node_is_not_told_to_rebuild_first()
 
 def test_controller_without_a_unit_is_named_by_its_id():
     assert remedies.named(msgspec.structs.replace(NAMED, units={"2": "ha/0"}), ["10", "2", "1"]) == (
-        "ha/0, controller 1, 10"
+        "ha/0, controllers 1, 10"
     )
 
 

@@ -137,7 +137,7 @@ STARTING = {"for": "leader", "reason": "no quorum until controller 3 has started
     ("answering", "more", "expected"),
     [
         ({0, 1}, {"leader": LEADER}, ("degraded", "controller 2 is not responding", REVIVE.format("2"))),
-        ({0}, {}, ("no-quorum", "no quorum: controller 1, 2 are not responding", REVIVE.format("1, 2"))),
+        ({0}, {}, ("no-quorum", "no quorum: controllers 1, 2 are not responding", REVIVE.replace(" {}", "s 1, 2"))),
         # An election takes less than a second.
         ({0, 1}, {}, ("no-quorum", "", "")),
         ({0, 1, 2}, {"state": "joining"}, ("degraded", "", "")),
@@ -150,7 +150,7 @@ STARTING = {"for": "leader", "reason": "no quorum until controller 3 has started
         (
             {0},
             {"conf": conf(departed=("1",), leaving=("2",))},
-            ("no-quorum", "no quorum: controller 1, 2 are being removed", ""),
+            ("no-quorum", "no quorum: controllers 1, 2 are being removed", ""),
         ),
         ({0, 1}, {"leader": LEADER, "conf": conf(leaving=("2",))}, ("degraded", "controller 2 is being removed", "")),
         ({0}, {"waits": (STOP,)}, ("no-quorum", STOP["reason"], STOP["remedy"])),
@@ -223,7 +223,7 @@ def test_controllers_are_sorted_numerically():
     section = section_of(view, ids)
 
     assert list(section.dropped) == [m.controller_id for m in section.members] == ["0", "1", "2", "10"]
-    assert section.problem == "no quorum: controller 1, 2, 10 are not responding"
+    assert section.problem == "no quorum: controllers 1, 2, 10 are not responding"
 
 
 @pytest.mark.parametrize(("others_have_a_leader", "health"), [(True, "degraded"), (False, "no-quorum")])
@@ -273,11 +273,27 @@ def test_a_removed_unit_is_not_revived_while_its_departure_waits():
     assert told({0, 1}, LEADER, conf=waiting) == ("degraded", "ha/1 is being removed", "")
 
 
-def test_lost_quorum_names_the_pending_unit_that_delays_the_departures():
-    _, problem, advice = told({0}, conf=conf(units=UNITS, removed=("1", "2"), pending_units=("ha/3",)))
+@pytest.mark.parametrize(("count", "awaited"), [(1, "ha-controller/13"), (3, "3 new units")])
+def test_lost_quorum_first_says_that_writes_resume_with_the_pending_units(count: int, awaited: str):
+    pending_units = tuple(f"ha-controller/{13 + n}" for n in range(count))
 
-    assert has_facts(problem, "no quorum", "ha/3", "start")
-    assert advice.endswith("juju remove-unit --force ha/3")
+    _, problem, advice = told({0}, conf=conf(units=UNITS, removed=("1", "2"), pending_units=pending_units))
+
+    assert has_facts(problem, "no quorum", "resume", awaited, "started")
+    assert has_facts(advice, "if", "stuck", "--force")
+    assert len(f"{problem}; {advice}") <= 120, "`juju status` would truncate the remedy"
+
+
+@pytest.mark.parametrize(("silent_seconds", "is_joining"), [(1.0, True), (600.0, False)])
+def test_new_spare_is_not_reported_as_failed_before_it_can_be_reached(silent_seconds: float, is_joining: bool):
+    members = (*MEMBERS, Member(103, "controller-3-103", Role.SPARE))
+    view = view_of(ME, members, {0, 1, 2}, LEADER, {}, silent_seconds)
+
+    section = section_of(view, conf=conf(units={**UNITS, "3": "ha/9"}))
+
+    assert section.health == "degraded"
+    assert ("ha/9 to join" if is_joining else "revive ha/9") in section.advice
+    assert bool(section.problem) != is_joining
 
 
 @pytest.mark.parametrize("changes", [{"removed": ("1",)}, {"leaving": ("1", "2")}])
