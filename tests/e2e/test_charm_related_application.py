@@ -57,7 +57,7 @@ def test_a_related_application_logs_in_until_the_relation_is_removed(client: Cli
     assert first["models"] == "1"
 
     # The controller that answered is lost, and another unit is added.
-    client.call("remove-unit", units=[units(client)[first["controller"]]], force=True)
+    client.call("remove-unit", units=[units(client)[first["controller"]]], force=True, no_wait=True)
     client.call("add-unit", app=charm_run.APP)
     assert count(client, "completed")["results"]["controller"] != first["controller"]
     pulse_run.until(

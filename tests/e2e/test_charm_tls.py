@@ -81,7 +81,7 @@ def test_tls_cluster_rotates_its_authority_after_a_lost_unit(three_units: Client
     before = pki(client, 0)
     assert client.wait(lambda status: has_voters(status, 3), 60, "three voters, under the new authority")
 
-    client.call("remove-unit", units=[f"{APP}/2"], force=True)
+    client.call("remove-unit", units=[f"{APP}/2"], force=True, no_wait=True)
     client.wait(lambda status: has_voters(status, 2), 240, "two voters")
     client.wait(replaced, 120, "the new authority to be the only one")
     client.wait_settled()

@@ -32,7 +32,7 @@ def _one(client: Client, rng: random.Random, step: int) -> list[str]:
         client.call("config", app="controller", changes={"fail-hook": rng.choice(FAILING)})
     elif units and verb in ("remove", "force"):
         some = rng.sample(units, rng.randint(1, min(2, len(units))))
-        client.call("remove-unit", units=some, force=verb == "force")
+        client.call("remove-unit", units=some, force=verb == "force", no_wait=verb == "force" and step % 2 == 0)
     elif units and verb == "cut":
         client.call(verb, units=[rng.choice(units)])
     elif units and verb == "run":

@@ -84,8 +84,32 @@ def test_hook_order_from_deploy_to_removal(run):
     assert run.hook_names(2) == ["install", "created", "leader-elected", "config-changed", "start", "changed"]
 
 
+def test_forced_removal_gives_a_running_unit_its_hooks_for_a_limited_time(run):
+    run.deploy(units=2)
+    run.client.call("pause", unit="controller/1")
+    run.client.call("resume", unit="controller/1")
+    run.hold(1, "remove")
+
+    run.client.call("remove-unit", units=["controller/1"], force=True)
+    run.wait_held(1)
+    assert run.hook_names(1)[-3:] == ["departed 0", "stop", "remove"]
+    assert run.client.units("controller")["controller/1"]["juju-status"]["life"] == "dying"
+    run.let_go(1)
+    run.client.wait(lambda _: len(run.client.units("controller")) == 1, 20, "the removal, long before its deadline")
+
+    # The operator forces out a unit whose normal removal hangs.
+    run.hold(0, "stop")
+    run.client.call("remove-unit", units=["controller/0"])
+    run.wait_held(0)
+    run.client.call("model-config", changes={"forced-hooks": "0.5"})
+    run.client.call("remove-unit", units=["controller/0"], force=True)
+    run.client.wait(lambda _: not run.client.units("controller"), 20, "the removal in the middle of the hook")
+    assert not run.disk(0).exists()
+    assert "--force" in str(run.client.call("debug-log", unit="controller/0", level="WARNING"))
+
+
 @pytest.mark.long
-def test_forced_removal_kills_the_host_without_hooks(run):
+def test_forced_removal_kills_a_paused_host_without_hooks(run):
     run.deploy(units=2)
     leader = int(run.leader().partition("/")[2])
     other = 1 - leader
@@ -94,6 +118,7 @@ def test_forced_removal_kills_the_host_without_hooks(run):
     run.wait_held(leader)  # Even in the middle of a hook.
     since = len(run.hook_names(other))
 
+    run.client.call("pause", unit=f"controller/{leader}")
     run.client.call("model-config", changes={"forced-removal": "4"})
     run.client.call("remove-unit", units=[f"controller/{leader}"], force=True)
 
@@ -168,7 +193,7 @@ def test_writes_of_a_leader_killed_in_a_hook_are_discarded(run):
     run.wait_held(leader)
     before = run.bags(rest[1])["app"]
 
-    run.client.call("remove-unit", units=[f"controller/{leader}"], force=True)
+    run.client.call("remove-unit", units=[f"controller/{leader}"], force=True, no_wait=True)
     run.client.wait(lambda s: run.leader() == f"controller/{rest[1]}", 30, "the last one to lead")
     run.settle()
 

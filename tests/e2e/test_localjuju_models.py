@@ -31,7 +31,7 @@ def test_models_share_nothing_and_end_with_their_controller(tmp_path):
         assert run.client.status()["applications"] == {}
 
         url = second.call("upload-charm", path=str(charmcraft.pack(pulse_run.CHARM, tmp_path)))["charm-url"]
-        second.call("remove-application", app="pulse", force=True)
+        second.call("remove-application", app="pulse", force=True, no_wait=True)
         before = second.call("changed", revision=-1)["revision"]
         second.wait(lambda status: not status["applications"], 10, "the application is gone")
         second.call("deploy", path=url, name="pulse")

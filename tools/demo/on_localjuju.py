@@ -81,7 +81,7 @@ class OnLocaljuju:
         self.juju("bind", APP, "db-cluster=database")
 
     def remove_by_force(self, units: Sequence[str]) -> None:
-        self.juju("remove-unit", "--force", *units)
+        self.juju("remove-unit", "--force", "--no-wait", *units)
 
     def kill(self, unit: str) -> None:
         hold.hold(self.state_dir(unit))

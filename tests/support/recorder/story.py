@@ -46,7 +46,7 @@ def _deploy(p: Player) -> None:
         "model-config",
         "update-status-hook-interval=60m",
         "leadership-lease=0.5s",
-        "forced-removal=0s",
+        "forced-hooks=0s",
         "last-hooks=0s",
     )
     with p.step("deploy", _have("a/0", "b/0")):

@@ -90,7 +90,11 @@ def run(monkeypatch, capsys, tmp_path):
             "remove-unit",
             {"units": ["app/leader"], "force": True, "no_wait": True, "destroy_storage": True},
         ),
-        ("remove-application app", "remove-application", {"app": "app", "force": False, "destroy_storage": False}),
+        (
+            "remove-application app --force --no-wait",
+            "remove-application",
+            {"app": "app", "force": True, "no_wait": True, "destroy_storage": False},
+        ),
         ("bind app x db=y --force", "bind", {"app": "app", "bindings": {"": "x", "db": "y"}, "force": True}),
         ("config app a=b --reset c,d", "config", {"app": "app", "changes": {"a": "b"}, "reset": ["c", "d"]}),
         ("model-config hook-timeout=1", "model-config", {"changes": {"hook-timeout": "1"}, "reset": []}),

@@ -224,10 +224,17 @@ APP, UNIT = {"application-tag": "application-app", "force": False}, {"unit-tag":
     ("facade", "method", "params", "verb", "asked"),
     [
         ("Application", "AddUnits", {"application": "app", "num-units": 2}, "add-unit", {"app": "app", "units": 2}),
-        ("Application", "DestroyUnit", {"units": [UNIT]}, "remove-unit", {"units": ["app/0"], "force": True}),
+        (
+            *("Application", "DestroyUnit", {"units": [UNIT]}),
+            *("remove-unit", {"units": ["app/0"], "force": True, "no_wait": False}),
+        ),
+        (
+            *("Application", "DestroyUnit", {"units": [{**UNIT, "max-wait": 0}]}),
+            *("remove-unit", {"units": ["app/0"], "force": True, "no_wait": True}),
+        ),
         (
             *("Application", "DestroyApplication", {"applications": [APP]}),
-            *("remove-application", {"app": "app", "force": False}),
+            *("remove-application", {"app": "app", "force": False, "no_wait": False}),
         ),
         (
             *("MachineManager", "DestroyMachineWithParams", {"machine-tags": ["machine-0"], "force": True}),

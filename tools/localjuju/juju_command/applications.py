@@ -138,8 +138,9 @@ def remove_application(words: list[str]) -> None:
             raise ClientError(f'removing application {name} failed: application "{name}" not found')
         lines += [f"will remove application {name}", *(f"- will remove unit {unit}" for unit in app["units"])]
     if _confirm_removal(args, lines, "application removal"):
+        params = {"force": args.force, "no_wait": args.no_wait, "destroy_storage": args.destroy_storage}
         for name in args.application:
-            juju.call("remove-application", app=name, force=args.force, destroy_storage=args.destroy_storage)
+            juju.call("remove-application", app=name, **params)
 
 
 def remove_machine(words: list[str]) -> None:
@@ -155,11 +156,9 @@ def remove_machine(words: list[str]) -> None:
 
 
 def _add_removal_options(parser: options.Parser, *extra_flags: str) -> None:
+    parser.add_argument("--force", action="store_true", help="remove the units even if their hooks fail or hang")
     parser.add_argument(
-        "--force", action="store_true", help="kill the hosts immediately, without running their final hooks"
-    )
-    parser.add_argument(
-        "--no-wait", action="store_true", help="with --force, also remove them from status and goal-state"
+        "--no-wait", action="store_true", help="with --force, kill the hosts immediately, without running any hook"
     )
     for option in (*extra_flags, "--no-prompt", "--dry-run"):
         parser.add_argument(option, action="store_true")

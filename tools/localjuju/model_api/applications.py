@@ -56,17 +56,23 @@ async def add_units(caller: Caller, params: Params) -> dict[str, Any]:
 async def destroy_units(caller: Caller, params: Params) -> dict[str, Any]:
     # Use a single call, so that forcibly removed units do not see each other depart.
     names = [facade.untag(unit["unit-tag"], "unit") for unit in params["units"]]
-    await caller.model.ask("remove-unit", units=names, force=any(unit.get("force") for unit in params["units"]))
+    await caller.model.ask("remove-unit", units=names, **_force_options(params["units"]))
     return {"results": [{"info": {}} for _ in names]}
 
 
 async def destroy_applications(caller: Caller, params: Params) -> dict[str, Any]:
     async def destroy_application(app: Any) -> dict[str, Any]:
         name = facade.untag(app["application-tag"], "application")
-        removed = await caller.model.ask("remove-application", app=name, force=bool(app.get("force")))
+        removed = await caller.model.ask("remove-application", app=name, **_force_options([app]))
         return {"info": {"destroyed-units": [{"tag": _unit_tag(unit)} for unit in removed["units"]]}}
 
     return {"results": await facade.for_each(params.get("applications"), destroy_application)}
+
+
+def _force_options(entities: list[Params]) -> dict[str, bool]:
+    """Return `force` and `no_wait` for a removal. The API expresses --no-wait as a `max-wait` of zero."""
+    forced_entities = [entity for entity in entities if entity.get("force")]
+    return {"force": bool(forced_entities), "no_wait": any(entity.get("max-wait") == 0 for entity in forced_entities)}
 
 
 async def destroy_machines(caller: Caller, params: Params) -> dict[str, Any]:

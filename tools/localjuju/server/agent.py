@@ -54,6 +54,7 @@ class Agent:
     def __init__(self, model: Model, unit: Unit, host: Host, log: DebugLog) -> None:
         self.unit = unit
         self.host = host
+        self.is_paused = False
         self._model = model
         self._log = log
         self._tools = tools.Tools(log)
@@ -140,6 +141,7 @@ class Agent:
                 self._model.touch()
                 await asyncio.sleep(1)
         unit.alive = True
+        self.is_paused = False
         # As in Juju, an agent claims leadership before its first hook, so leader-elected precedes config-changed.
         self._model.tick_leases(asyncio.get_running_loop().time())
         if not unit.seen.installed:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import math
 import os
 import signal
 import sys
@@ -72,6 +73,7 @@ class Daemon:
         self._next_status: dict[str, float] = {}
         self._forgotten_at: dict[str, float] = {}  # When each forcibly removed unit disappears from the model.
         self._cut_off_at: dict[str, float] = {}  # The deadline for each dying unit's final hooks.
+        self._forced_out_at: dict[str, float] = {}  # The deadline for each forcibly removed unit's hooks.
 
     async def run(self, make_verbs: Callable[[Daemon], Handler], preload: str = "") -> None:
         """Serve until asked to stop. When this process exits, its namespaces and everything in them are destroyed."""
@@ -144,8 +146,20 @@ class Daemon:
         self._tasks.pop(unit.name, None)
         self.model.remove_unit(unit, orderly=True)
 
-    async def drop_agent(self, unit: Unit, named_seconds: float) -> None:
-        """Forcibly remove a unit: kill its host without running any hook, and wait until the host is down.
+    async def force_out(self, unit: Unit, *, no_wait: bool) -> None:
+        """Forcibly remove a unit. If its host is running, it gets a limited time for its hooks, unless `no_wait`."""
+        settings = self.model.settings
+        agent = self.agents.get(unit.name)
+        if no_wait:
+            await self._drop_agent(unit, 0.0)
+        elif agent and unit.alive and not agent.is_paused:
+            self._forced_out_at.setdefault(unit.name, asyncio.get_running_loop().time() + settings.forced_hooks_seconds)
+            self.model.start_dying(unit)
+        else:
+            await self._drop_agent(unit, settings.forced_removal_seconds)
+
+    async def _drop_agent(self, unit: Unit, named_seconds: float) -> None:
+        """Kill a unit's host without running any hook, and wait until the host is down.
 
         As in Juju, goal-state and status still list the unit as dying for `named_seconds`. No hook runs after that.
         """
@@ -175,12 +189,19 @@ class Daemon:
     def _cut_off_late_units(self, now: float) -> None:
         """Kill the dying units that Juju no longer waits for. Their agents then discard the hosts."""
         for name, agent in self.agents.items():
-            if agent.unit.seen.removed or not self.model.reachable or not self.model.may_cut_off(agent.unit):
+            if agent.unit.seen.removed or not self.model.reachable:
                 continue
-            if now >= self._cut_off_at.setdefault(name, now + self.model.settings.last_hooks_seconds):
-                self.log.add(name, "WARNING", "removal", "deleted before its last hook: it has no relation or storage")
-                agent.unit.seen.removed = True
-                self.power_cut([agent])
+            if self.model.may_cut_off(agent.unit):
+                self._cut_off_at.setdefault(name, now + self.model.settings.last_hooks_seconds)
+            if now >= self._forced_out_at.get(name, math.inf):
+                self._cut_off(agent, "it was removed with --force")
+            elif now >= self._cut_off_at.get(name, math.inf):
+                self._cut_off(agent, "it has no relation or storage")
+
+    def _cut_off(self, agent: Agent, reason: str) -> None:
+        self.log.add(agent.unit.name, "WARNING", "removal", f"deleted before its last hook: {reason}")
+        agent.unit.seen.removed = True
+        self.power_cut([agent])
 
     def power_cut(self, agents: list[Agent]) -> None:
         """Kill these hosts simultaneously. Their agents then boot them again."""

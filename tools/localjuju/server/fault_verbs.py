@@ -17,11 +17,15 @@ class FaultVerbs:
 
     async def do_pause(self, unit: str, only_services: bool = False) -> dict[str, list[str]]:
         """Suspend a unit. With `only_services`, an LXD container can still run hooks, and a reboot ends the pause."""
-        host = self._daemon.agent(unit).host
-        return {"paused": await (host.manage("freeze") if only_services else host.freeze())}
+        agent = self._daemon.agent(unit)
+        names = await (agent.host.manage("freeze") if only_services else agent.host.freeze())
+        agent.is_paused = True
+        return {"paused": names}
 
     async def do_resume(self, unit: str) -> dict[str, list[str]]:
-        return {"resumed": await self._daemon.agent(unit).host.thaw()}
+        agent = self._daemon.agent(unit)
+        agent.is_paused = False
+        return {"resumed": await agent.host.thaw()}
 
     async def do_cut(self, units: list[str], other: str = "", one_way: bool = False) -> None:
         sources = frozenset(self._machine(u) for u in units)

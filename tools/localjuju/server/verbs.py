@@ -25,6 +25,7 @@ from localjuju.systemd import unit_file
 _SETTINGS = {
     "update-status-hook-interval": "update_status_seconds",
     "leadership-lease": "lease_seconds",
+    "forced-hooks": "forced_hooks_seconds",
     "forced-removal": "forced_removal_seconds",
     "last-hooks": "last_hooks_seconds",
     "provisioning-delay": "provisioning_seconds",
@@ -137,23 +138,22 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         for storage in self._model.storages.known.values():
             storage.destroy_with_unit |= destroy_storage and storage.unit in units
         if force:
-            named_seconds = 0.0 if no_wait else self._model.settings.forced_removal_seconds
-            # Remove them concurrently, so that none of them sees another depart.
-            await asyncio.gather(*(self._daemon.drop_agent(unit, named_seconds) for unit in target_units))
+            # Remove them concurrently, so that no killed unit sees another depart.
+            await asyncio.gather(*(self._daemon.force_out(unit, no_wait=no_wait) for unit in target_units))
         else:
             for unit in target_units:
                 self._model.start_dying(unit)
         return {"units": [u.name for u in target_units]}
 
     async def do_remove_application(
-        self, app: str, force: bool = False, destroy_storage: bool = False
+        self, app: str, force: bool = False, no_wait: bool = False, destroy_storage: bool = False
     ) -> dict[str, Any]:
         """Remove all units, and then the application."""
         application = self._model.app(app)
         units = list(application.units)
         self._model.remove_app(application)
         if units:
-            await self.do_remove_unit(units, force=force, destroy_storage=destroy_storage)
+            await self.do_remove_unit(units, force=force, no_wait=force and no_wait, destroy_storage=destroy_storage)
         return {"units": units}
 
     async def do_remove_machine(self, machines: list[str], force: bool = False, no_wait: bool = False) -> None:

@@ -76,6 +76,7 @@ class Application:
 class ModelSettings:
     update_status_seconds: float = 60.0
     lease_seconds: float = 3.0
+    forced_hooks_seconds: float = 60.0
     forced_removal_seconds: float = 3.0
     last_hooks_seconds: float = 10.0
     provisioning_seconds: float = 0.0
