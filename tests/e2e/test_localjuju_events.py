@@ -136,6 +136,21 @@ def test_forced_removal_kills_a_paused_host_without_hooks(run):
     assert run.client.units("controller") == {}
 
 
+@pytest.mark.long
+def test_hook_has_no_time_limit_unless_one_is_set(run):
+    run.deploy()
+    assert not run.client.call("model-config")["hook-timeout"]
+
+    # A command from `juju exec` has its own limit, so it cannot block the unit's hooks forever.
+    run.client.call("exec", unit="controller/0", command="sleep 600", wait_seconds=0.5)
+    run.client.wait_settled(20)
+
+    run.client.call("model-config", changes={"hook-timeout": "1"})
+    run.hold(0, "update-status")
+    run.client.call("update-status", unit="controller/0")
+    run.client.wait(lambda _: run.workload(0)[0] == "error", 20, "the held hook to be killed")
+
+
 def test_resolve_retries_the_hook_and_no_retry_skips_it(run):
     run.client.call("model-config", changes={"retry-most": "1000"})
     run.client.call("deploy", path=str(pulse_run.CHARM), name="controller", config={"fail-hook": "start"})

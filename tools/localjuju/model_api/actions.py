@@ -8,7 +8,7 @@ from typing import Any
 from localjuju.model_api import facade, shapes
 from localjuju.model_api.facade import APIError, Caller, Facade, Params
 
-# The model's hook timeout stops an action before this limit is reached.
+# How long to wait for a task's result. An action that takes longer keeps running.
 _MAX_SECONDS = 3600.0
 _RESPONSE_MARGIN_SECONDS = 10.0
 

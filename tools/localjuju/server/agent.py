@@ -30,6 +30,7 @@ class Job:
     command: str
     done: asyncio.Future[tuple[int, str, str]]
     task_id: str = ""  # Only a command from `juju exec` has one.
+    timeout_seconds: float = 0.0  # As in Juju, this limits a command from `juju exec`, but never an action.
     out: list[str] = field(default_factory=list)
     err: list[str] = field(default_factory=list)
 
@@ -338,7 +339,7 @@ class Agent:
         del env["JUJU_DISPATCH_PATH"]
         env |= hook_run.task_environment("juju-exec", job.task_id) if job.task_id else {}
         words = ["/bin/bash", "-c", job.command]
-        return await self._run(context, words, env, on_line, self._model.settings.hook_seconds)
+        return await self._run(context, words, env, on_line, self._model.settings.hook_seconds or job.timeout_seconds)
 
     async def _answer(self, call: tool_wire.Call) -> tool_wire.Answer:
         """Handle a hook command, or a juju-exec call from any process on this host."""
@@ -372,7 +373,7 @@ class Agent:
         done = asyncio.get_running_loop().create_future()
         try:
             self.submit(Job(None, " ".join(words), done))
-            async with asyncio.timeout(self._model.settings.hook_seconds * 2):
+            async with asyncio.timeout(self._model.settings.hook_seconds * 2 or None):
                 code, out, err = await done
         except Refused as error:
             return tool_wire.Answer(1, "", f"ERROR {error}\n")

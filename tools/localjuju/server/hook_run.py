@@ -1,4 +1,4 @@
-"""Builds a hook's environment exactly as Juju does, and runs the hook's process with a deadline."""
+"""Builds a hook's environment exactly as Juju does, and runs the hook's process."""
 
 from __future__ import annotations
 
@@ -88,7 +88,8 @@ async def run(
 ) -> int | None:
     """Wait for the process to exit, and pass each line of its output to on_line(is_stderr, line).
 
-    Returns the exit status (negative for a signal), or None if the process timed out and was killed.
+    Returns the exit status (negative for a signal), or None if the process timed out and was killed. A timeout of
+    zero means no limit.
     """
     assert process.stdout
     assert process.stderr
@@ -98,7 +99,7 @@ async def run(
     ]
     code: int | None = None
     try:
-        async with asyncio.timeout(timeout_seconds):
+        async with asyncio.timeout(timeout_seconds or None):
             code = await process.wait()
     except TimeoutError:
         pass

@@ -55,7 +55,7 @@ class TaskVerbs:
         """Run a task and return its result in Juju's format. The status is `running` if the wait timed out."""
         done: asyncio.Future[tuple[int, str, str]] = asyncio.get_running_loop().create_future()
         enqueued = self._daemon.model.clock()
-        self._daemon.agents[unit.name].submit(Job(None if command else run, command, done, run.id))
+        self._daemon.agents[unit.name].submit(Job(None if command else run, command, done, run.id, wait_seconds))
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_seconds):
                 await done

@@ -80,7 +80,7 @@ class ModelSettings:
     forced_removal_seconds: float = 3.0
     last_hooks_seconds: float = 10.0
     provisioning_seconds: float = 0.0
-    hook_seconds: float = 300.0
+    hook_seconds: float = 0.0  # Zero means no limit, as in Juju.
     retry_seconds: float = 1.0
     max_retry_seconds: float = 30.0
     others: dict[str, str] = field(default_factory=dict)  # Juju settings that have no effect here.
