@@ -57,3 +57,18 @@ def test_remove_machine_with_a_unit_needs_force(tmp_path):
 
         assert list(run.client.status()["machines"]) == ["0"]
         assert "departed 1" in run.hook_names(0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("version", "dying_number"), [("3.6", 0), ("4.0", 1)])
+def test_force_implies_no_wait_for_a_machine_on_3_6_and_for_a_unit_on_4_0(tmp_path, version, dying_number):
+    with pulse_run.pulse_run(tmp_path, juju_version=version) as run:
+        run.deploy(2)
+        run.hold(0, "stop")
+        run.hold(1, "stop")
+
+        run.client.call("remove-unit", units=[f"{APP}/0"], force=True)
+        run.client.call("remove-machine", machines=["1"], force=True)
+
+        assert list(run.client.units(APP)) == [f"{APP}/{dying_number}"]
+        run.wait_held(dying_number)

@@ -27,6 +27,10 @@ class Version:
     departs_at_once: bool
     # Whether a dying unit may finish its hooks even after it has left its last relation and storage.
     waits_for_last_hooks: bool
+    # Whether `remove-unit --force` and `remove-application --force` leave time for hooks, or imply --no-wait.
+    waits_for_forced_unit: bool
+    # The same for `remove-machine --force`.
+    waits_for_forced_machine: bool
     # The status in goal-state of a unit that has no machine yet.
     goal_without_machine: str
     # Whether a unit's first read of a secret triggers secret-changed if the secret is past revision 1.
@@ -56,6 +60,8 @@ JUJU_3_6 = Version(
     has_leader_settings=True,
     departs_at_once=True,
     waits_for_last_hooks=True,
+    waits_for_forced_unit=True,
+    waits_for_forced_machine=False,
     goal_without_machine="waiting",
     announces_first_read=True,
     address_keys=("ingress-address", "private-address", "egress-subnets"),
@@ -73,6 +79,8 @@ JUJU_4_0 = Version(
     has_leader_settings=False,
     departs_at_once=False,
     waits_for_last_hooks=False,
+    waits_for_forced_unit=False,
+    waits_for_forced_machine=True,
     goal_without_machine="unknown",
     announces_first_read=False,
     address_keys=("ingress-address", "egress-subnets"),

@@ -138,8 +138,7 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
         for storage in self._model.storages.known.values():
             storage.destroy_with_unit |= destroy_storage and storage.unit in units
         if force:
-            # Remove them concurrently, so that no killed unit sees another depart.
-            await asyncio.gather(*(self._daemon.force_out(unit, no_wait=no_wait) for unit in target_units))
+            await self._force_out(target_units, no_wait=no_wait or not self._model.juju.waits_for_forced_unit)
         else:
             for unit in target_units:
                 self._model.start_dying(unit)
@@ -158,13 +157,18 @@ class Verbs(FaultVerbs, SecretVerbs, TaskVerbs):
 
     async def do_remove_machine(self, machines: list[str], force: bool = False, no_wait: bool = False) -> None:
         """Remove machines with their units. That needs `force`, because every machine has a unit."""
-        units = {str(unit.machine): unit.name for unit in self._model.units()}
+        units = {str(unit.machine): unit for unit in self._model.units()}
         for machine in machines:
             if machine not in units:
                 raise Refused(f"removing machine failed: machine {machine} not found")
             if not force:
-                raise Refused(f'removing machine failed: machine {machine} has unit "{units[machine]}" assigned')
-        await self.do_remove_unit([units[machine] for machine in machines], force=True, no_wait=no_wait)
+                raise Refused(f'removing machine failed: machine {machine} has unit "{units[machine].name}" assigned')
+        target_units = [units[machine] for machine in machines]
+        await self._force_out(target_units, no_wait=no_wait or not self._model.juju.waits_for_forced_machine)
+
+    async def _force_out(self, units: list[Unit], *, no_wait: bool) -> None:
+        # Remove them concurrently, so that no killed unit sees another depart.
+        await asyncio.gather(*(self._daemon.force_out(unit, no_wait=no_wait) for unit in units))
 
     async def do_expose(self, app: str, exposed: bool = True) -> None:
         """Mark the application as exposed, or not. There is no firewall, as on Juju's LXD cloud."""
