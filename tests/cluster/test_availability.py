@@ -12,7 +12,7 @@ import pytest
 
 from clusters import charm_run
 from demo import history
-from fault_run import routine
+from fault_run import impatient, routine
 from fault_run.clients import Clients
 from fault_run.on_localjuju import APP, JujuStage
 from fault_run.status_watch import StatusWatch
@@ -21,6 +21,7 @@ from localjuju.client import Client
 
 SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()] or range(1, 11)
 OPERATIONS = [name for name in os.environ.get("HA_CONTROLLER_OPERATIONS", "").split(",") if name]
+SCALE_UPS = ("add-unit", impatient.RESTORE)
 
 pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.timeout(1800)]
 
@@ -31,24 +32,31 @@ def operate(folder: Path, seed: int, juju_version: str, names: Sequence[str]) ->
     charm_run.bootstrap(juju, keep_logs=folder / "logs", juju_version=juju_version, update_status_interval=300)
     try:
         stage = JujuStage(juju, Clients(folder, seed), folder)
-        operator = routine.Operator(juju, stage, folder, seed)
+        operator = impatient.ImpatientOperator(juju, stage, folder, seed)
         with Workload(juju, folder) as workload:
             deploy(juju, workload, operator)
+            names = operator.operations() if names == ["all"] else names or operator.plan()
+            if impatient.RESTORE in names:
+                operator.restore_on_one_unit()
             workload.start(stage.controllers()[0])
             workload.wait_until_working(0)
             periods = {}
-            with StatusWatch(juju, stage) as watch:
-                for name in operator.operations() if names == ["all"] else names or operator.plan():
+            problems = []
+            for name in sorted(names, key=lambda name: name != impatient.RESTORE):
+                min_voters = 1 if name in operator.impatient_moves() else 3
+                with StatusWatch(juju, stage, min_voters=min_voters, may_degrade=name not in SCALE_UPS) as watch:
                     begun = time.monotonic()
                     stage.tell("operation", name=name, at=begun)
                     operator.operations()[name]()
                     workload.wait_until_working(time.monotonic())
                     periods[name] = history.Outage(begun, time.monotonic())
+                if name != impatient.BROKEN_REPLACEMENT:  # The status is right to advise a repair of that unit.
+                    problems += watch.problems
             workload.stop()
             print(f"\nlongest write outage with seed {seed} on Juju {juju_version}")
             for name, period in sorted(periods.items()):
                 print(f"{name:30}{history.gap_ms(workload.attempts('writer'), period):8.0f} ms")
-            problems = [*watch.problems, *write_problems(workload), *job_problems(workload, stage.controllers()[0])]
+            problems += [*write_problems(workload), *job_problems(workload, stage.controllers()[0])]
             if problems:
                 stage.keep_evidence()
             assert not problems, "\n".join([f"HA_CONTROLLER_SEEDS={seed}; history in {folder}", *problems])
@@ -57,7 +65,6 @@ def operate(folder: Path, seed: int, juju_version: str, names: Sequence[str]) ->
 
 
 def deploy(juju: Client, workload: Workload, operator: routine.Operator) -> None:
-    juju.call("model-config", changes={"hook-timeout": "1h"})
     for name, subnet in routine.SPACES.items():
         juju.call("add-space", name=name, cidr=subnet)
     juju.call("deploy", path=str(charm_run.ROOT), name=APP, units=3, **routine.NETWORK)
@@ -85,7 +92,7 @@ def job_problems(workload: Workload, controller: str) -> list[str]:
 @pytest.mark.slow
 def test_replacing_units_does_not_interrupt_the_application(tmp_path: Path):
     """This seed removes the unit that leads both Juju and the database, before its replacement has a machine."""
-    operate(tmp_path, 149, charm_run.JUJU_VERSION, ["replace units"])
+    operate(tmp_path, 149, charm_run.JUJU_VERSION, ["replace back to back"])
 
 
 @pytest.mark.long

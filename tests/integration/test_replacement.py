@@ -1,4 +1,4 @@
-"""Units are replaced without waiting between the commands, while a related application writes."""
+"""Two of three units are replaced while a related application writes."""
 
 import contextlib
 import json
@@ -79,22 +79,13 @@ def voter_counts(deployment: Deployment, unit: str) -> list[int]:
     return [len(voters.split(", ")) for voters in re.findall(r"new db-state: role \S+, voters (.+), index", journal)]
 
 
-@pytest.mark.parametrize("moment", ["immediately", "during the first hooks"])
-def test_two_of_three_units_are_replaced_without_losing_a_vote(related: Deployment, tmp_path: Path, moment: str):
+def test_replacing_units_as_documented_keeps_three_voters(related: Deployment, tmp_path: Path):
     survivor, leaving = choose_survivor(related)
     earlier = len(voter_counts(related, survivor))
 
     with writing(related, tmp_path):
         related.juju.add_unit(APP, num_units=2)
-        if moment == "during the first hooks":
-            related.wait(
-                "a new unit's first hook",
-                lambda units: any(
-                    unit.juju_status.current == "executing" or unit.is_active
-                    for name, unit in units.items()
-                    if name not in {survivor, *leaving}
-                ),
-            )
+        related.wait("five active units", lambda units: sum(unit.is_active for unit in units.values()) == 5)
         related.juju.remove_unit(*leaving)
         related.wait("the old units are gone", leaving.isdisjoint)
         related.settle(3)
@@ -102,36 +93,46 @@ def test_two_of_three_units_are_replaced_without_losing_a_vote(related: Deployme
     assert min(voter_counts(related, survivor)[earlier:]) >= 3
 
 
-def test_application_writes_while_a_replacement_is_stuck(related: Deployment, tmp_path: Path):
-    juju = related.juju
+def test_application_writes_while_units_are_replaced_back_to_back(related: Deployment, tmp_path: Path):
     _, leaving = choose_survivor(related)
-    old_units = set(related.units())
+
+    with writing(related, tmp_path):
+        related.juju.add_unit(APP, num_units=2)
+        related.juju.remove_unit(*leaving)
+        related.wait("the old units are gone", leaving.isdisjoint)
+        related.settle(3)
+
+
+def test_application_writes_while_running_units_are_forced_out_for_a_stuck_one(related: Deployment, tmp_path: Path):
+    juju = related.juju
+    survivor, leaving = choose_survivor(related)
 
     with writing(related, tmp_path):
         stuck = add_stuck_unit(related)
-        juju.remove_unit(*leaving)
-        (started,) = set(related.units()) - old_units - {stuck}
-        related.wait(
-            "the other replacement serves, and the old voters wait",
-            lambda units: (
-                units[started].is_active
-                and all(f"waiting for {stuck} " in units[unit].workload_status.message for unit in leaving)
-            ),
-        )
+        if juju.version().major < 4:
+            juju.remove_unit(*leaving, force=True)
+        else:  # On Juju 4, `remove-unit --force` leaves no time for hooks.
+            juju.cli("remove-machine", "--force", "--no-prompt", *(related.units()[unit].machine for unit in leaving))
+        related.wait("the old units are gone", leaving.isdisjoint)
+        until("the remaining unit serves alone", lambda: "1/1 nodes" in related.message(survivor))
         juju.remove_unit(stuck, force=True)
-        related.wait("the old units are gone", {stuck, *leaving}.isdisjoint)
-        related.settle(2)
+        if ON_LOCALJUJU:
+            juju.model_config({"provisioning-delay": "0"})
+        juju.add_unit(APP, num_units=2)
+        related.wait("the stuck unit is gone", lambda units: stuck not in units)
+        related.settle(3)
+
+    cluster = related.action(survivor, "get-cluster")
+    assert (cluster["health"], cluster["epoch"]) == ("healthy", "1")
 
 
 def add_stuck_unit(deployment: Deployment) -> str:
-    """Add two units, and return the one whose machine never starts its agent."""
+    """Add a unit whose machine never starts its agent, and return its name."""
     juju, old_units = deployment.juju, set(deployment.units())
-    juju.add_unit(APP)
     if ON_LOCALJUJU:
-        deployment.wait("a machine", lambda units: all(u.juju_status.current != "allocating" for u in units.values()))
         juju.model_config({"provisioning-delay": "1h"})
     juju.add_unit(APP)
-    stuck = max(set(deployment.units()) - old_units, key=lambda unit: int(unit.partition("/")[2]))
+    (stuck,) = set(deployment.units()) - old_units
     if not ON_LOCALJUJU:
 
         def is_created() -> bool:

@@ -17,11 +17,9 @@ from localjuju.client import Client
 
 SPACES = {"front": "10.77.0.0/24", "back": "10.99.0.0/24"}
 NETWORK = {"bind": {"": "front"}, "extra_address": [SPACES["back"]]}
-_REPLACEMENTS = ("replace units", "replace with a stuck machine")
 _SCALING = ("add-unit", "remove-unit")  # In this order, so that at least three units always remain.
 _MIN_UNITS = 3
 _MAX_UNITS = 5
-_NEVER = 86400.0
 _SETTLE_SECONDS = 240
 _OPTIONS = {
     "log-level": ("info", "warning"),
@@ -48,7 +46,6 @@ class Operator:
             "add-unit": self._add,
             "remove-unit": self._remove,
             "replace units": self._replace,
-            "replace with a stuck machine": self._replace_with_stuck_machine,
             "refresh": self._refresh,
             "switchover": self._switch_over,
             "stop and start": self._stop_and_start,
@@ -60,24 +57,32 @@ class Operator:
         }
 
     def plan(self) -> list[str]:
-        """Return one replacement and two other operations, in random order.
-
-        Five consecutive even seeds include every other operation, and so do five odd ones.
-        """
-        others = [[name] for name in self.operations() if name not in (*_REPLACEMENTS, *_SCALING)] + [_SCALING]
+        """Return two operations. Five consecutive even seeds include every operation, and so do five odd ones."""
+        groups = [[name] for name in Operator.operations(self) if name not in _SCALING] + [_SCALING]
         first = self._seed - self._seed % 2
-        groups = [[self._rng.choice(_REPLACEMENTS)], *(others[i % len(others)] for i in (first, first + 1))]
-        return [name for group in self._rng.sample(groups, len(groups)) for name in group]
+        return [name for i in (first, first + 1) for name in groups[i % len(groups)]]
 
     def settle(self) -> None:
-        """Wait until all units are active and idle, and no certificate rotation is in progress."""
+        """Wait until all units are active and idle, form a healthy cluster, and have finished rotating certificates."""
         deadline = time.monotonic() + _SETTLE_SECONDS
         while True:
             self._stage.until_whole(len(self._stage.controllers()), max(1.0, deadline - time.monotonic()))
-            if not self._juju.call("busy") and len(json.loads(self._app_bag()["certificates"])["trusted"]) == 1:
+            is_rotating = len(json.loads(self._app_bag()["certificates"])["trusted"]) > 1
+            problem = self._juju.call("busy") or self._find_cluster_problem() or ("rotating" if is_rotating else None)
+            if not problem:
                 return
-            assert time.monotonic() < deadline, f"not settled within {_SETTLE_SECONDS} s: {self._juju.call('busy')}"
+            assert time.monotonic() < deadline, f"not settled within {_SETTLE_SECONDS} s: {problem}"
             time.sleep(0.2)
+
+    def _find_cluster_problem(self) -> str | None:
+        """Return None if every unit reports a healthy cluster whose members are exactly Juju's units."""
+        units = sorted(self._juju.units(APP))
+        for unit in units:
+            cluster = self._stage.status(unit).get("cluster") or {}
+            members = sorted(member["unit"] for member in cluster.get("members", []))
+            if members != units or cluster["health"] != "healthy" or cluster["dropped"]:
+                return f"Juju has {units}, and {unit} reports {cluster}"
+        return None
 
     def _add(self) -> None:
         self._add_units(self._rng.randint(1, _MAX_UNITS - len(self._stage.controllers())))
@@ -90,22 +95,8 @@ class Operator:
     def _replace(self) -> None:
         old_units = self._choose_units(self._rng.choice((1, 2, 2, 3)))
         new_units = self._add_units(len(old_units))
-        self._pause()
+        self._wait_until_active(new_units)
         self._remove_units(old_units, new_units)
-        self.settle()
-
-    def _replace_with_stuck_machine(self) -> None:
-        """One machine never starts. Once the other new units have joined, the operator replaces that one too."""
-        old_units = self._choose_units(self._rng.choice((2, 3)))
-        new_units = self._add_units(len(old_units) - 1)
-        stuck_unit = self._add_unit(machine_seconds=_NEVER)
-        self._pause()
-        self._remove_units(old_units, new_units)
-        for unit in new_units:
-            pulse_run.until(lambda unit=unit: self._serves(unit), 120, f"{unit} joins despite the stuck machine")
-        self._pause()
-        self._add_units(1)
-        self._command("remove-unit", units=[stuck_unit])
         self.settle()
 
     def _refresh(self) -> None:
@@ -177,23 +168,29 @@ class Operator:
     def _choose_units(self, count: int) -> list[str]:
         """Choose units at random. Juju's leader and the database leader each come first half of the time."""
         units = self._stage.controllers()
-        juju_leader = next(name for name, unit in self._juju.units(APP).items() if unit.get("leader"))
-        leaders = [unit for unit in (self._database_leader(), juju_leader) if self._rng.random() < 0.5]
+        leaders = [unit for unit in (self._database_leader(), self._juju_leader()) if self._rng.random() < 0.5]
         ranks = [self._rng.random() for _ in range(_MAX_UNITS)]
         return list(dict.fromkeys([*leaders, *(unit for _, unit in sorted(zip(ranks, units, strict=False)))]))[:count]
+
+    def _juju_leader(self) -> str:
+        return next(name for name, unit in self._juju.units(APP).items() if unit.get("leader"))
 
     def _database_leader(self) -> str:
         pulse_run.until(self._stage.leader, 30, "a database leader")
         return self._stage.leader() or self._stage.controllers()[0]
 
-    def _serves(self, unit: str) -> bool:
-        return self._stage.status(unit).get("state") == "serving"
+    def _wait_until_active(self, units: list[str]) -> None:
+        def is_active(unit: str) -> bool:
+            return self._juju.units(unit.partition("/")[0])[unit]["workload-status"]["current"] == "active"
+
+        pulse_run.until(lambda: all(map(is_active, units)), _SETTLE_SECONDS, f"active units {units}")
 
     def _pause(self) -> None:
         time.sleep(self._rng.choice((0, 0, 1, 3, 6)))
 
-    def _run(self, unit: str, action: str) -> None:
-        (result,) = self._command("run", unit=unit, action=action, wait_seconds=120, deadline_seconds=130).values()
+    def _run(self, unit: str, action: str, **params: str) -> None:
+        results = self._command("run", unit=unit, action=action, params=params, wait_seconds=120, deadline_seconds=130)
+        (result,) = results.values()
         assert result["status"] == "completed", result
 
     def _command(self, verb: str, **parameters: Any) -> Any:

@@ -12,8 +12,7 @@ from fault_run.on_localjuju import APP, JujuStage
 from localjuju.client import Client
 
 _POLL_SECONDS = 0.3
-_VOTERS = 3
-_REPAIR = re.compile(r"rebuild-cluster|recover|restore|revive|--force|force=|add units|outdated")
+_REPAIR = re.compile(r"rebuild-cluster|recover|restore|revive|--force|force=|outdated")
 _REMOVAL = re.compile(r"\bremove\b")
 
 
@@ -32,7 +31,10 @@ def objection(level: str, message: str, members: set[str]) -> str | None:
 class StatusWatch:
     """A context manager that polls in a thread. `problems` maps each finding to the time it was first seen."""
 
-    def __init__(self, juju: Client, stage: JujuStage) -> None:
+    def __init__(self, juju: Client, stage: JujuStage, *, min_voters: int, may_degrade: bool) -> None:
+        self._min_voters = min_voters
+        self._may_degrade = may_degrade
+        self._fewest_units = len(stage.controllers())
         self.problems: dict[str, float] = {}
         self._juju = juju
         self._stage = stage
@@ -52,6 +54,7 @@ class StatusWatch:
     def _poll(self) -> None:
         while not self._stopped.wait(_POLL_SECONDS):
             app = self._juju.status()["applications"][APP]
+            self._fewest_units = min(self._fewest_units, len(self._stage.controllers()))
             members = {unit for unit in app["units"] if self._check_voters(unit)}
             self._check_status(APP, app["application-status"], members)
             for name, unit in app["units"].items():
@@ -62,7 +65,7 @@ class StatusWatch:
         status = self._stage.status(unit)
         members = (status.get("cluster") or {}).get("members", [])
         voters = sum(member["role"] == "voter" for member in members)
-        if voters < _VOTERS and any(member["here"] and member["leader"] for member in members):
+        if voters < self._min_voters and any(member["here"] and member["leader"] for member in members):
             self.problems.setdefault(f"{unit} leads only {voters} voters", time.monotonic())
         return status.get("state") == "serving"
 
@@ -72,5 +75,9 @@ class StatusWatch:
             return
         self._statuses[name] = level, message
         self._stage.tell("status", name=name, level=level, message=message, at=time.monotonic())
+        if "degraded" in message and not self._may_degrade:
+            self.problems.setdefault(f"{name} is degraded: {message}", time.monotonic())
+        if "add units" in message and self._fewest_units >= 3:
+            self.problems.setdefault(f"{name} asks for more units: {message}", time.monotonic())
         if problem := objection(level, message, members):
             self.problems.setdefault(f"{name} {problem}: {message}", time.monotonic())

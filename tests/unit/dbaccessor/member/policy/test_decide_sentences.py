@@ -333,8 +333,10 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     (
         Wait,
         "leader",
-        "no quorum(: controllers? [12, ]+ (is|are) not responding"
-        "| until controllers? .* (has|have) started|, although .*)",
+        (
+            "no quorum(: controllers? [12, ]+ (is|are) not responding"
+            "| until controllers? .* (has|have) started|, although .*)"
+        ),
         lambda v: leaderless(v) and bool({*own(v).others, *own(v).db_unresolved}),
     ),
     (
