@@ -177,8 +177,12 @@ def _find_removed_ids(store: Store) -> set[str]:
     configuration = configuration_of(store.state_dir)
     if configuration is None or configuration.mode is not Mode.CHARM:
         return set()
-    known_ids = {member.controller_id for member in store.members().known}
-    return set(configuration.departed) - known_ids if configuration.controller_id in known_ids else set()
+    members = store.members()
+    known_ids = {member.controller_id for member in members.known}
+    if configuration.controller_id not in known_ids:
+        return set()
+    # A node that was cut off never saw later members join, but may have their addresses or a newer list of voters.
+    return set(configuration.departed) - {*known_ids, *members.addresses, *configuration.db_voters}
 
 
 def _tentative(where: Target, backup: str) -> Tentative:

@@ -76,10 +76,10 @@ def _describe_cluster(cluster: Cluster) -> str:
     has_fault = cluster.problem or any(member.problem not in ("", UNSETTLED) for member in cluster.members)
     if cluster.health != "healthy" and has_fault:
         parts.append(f"{cluster.health}: {cluster.problem}" if cluster.problem else cluster.health)
-    if cluster.advice:
-        parts.append(cluster.advice)
     if cluster.dropped:
         parts.append(f"dropped {', '.join(cluster.dropped)}: keep their machines off")
+    if cluster.advice:
+        parts.append(cluster.advice)
     return "; ".join(parts)
 
 

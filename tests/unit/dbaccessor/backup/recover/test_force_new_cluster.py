@@ -153,14 +153,18 @@ def test_no_directory_is_marked_while_a_quorum_may_still_object(tmp_path: Path, 
 
 
 @pytest.mark.parametrize(
-    ("known_ids", "dropped_ids"),
-    [("023", ["2", "3"]), ("", ["1", "2", "3"])],
-    ids=["a leader removed 1 but not 2", "this unit was never a member"],
+    ("known_ids", "addresses", "voters", "dropped_ids"),
+    [
+        pytest.param("023", {}, [], ["2", "3"], id="a leader removed 1 but not 2"),
+        pytest.param("", {}, [], ["1", "2", "3"], id="this unit was never a member"),
+        pytest.param("023", {"1": "10.0.0.5"}, [], ["1", "2", "3"], id="this node was cut off when 1 joined"),
+        pytest.param("023", {}, ["1", "2"], ["1", "2", "3"], id="this machine was off while 1 was a voter"),
+    ],
 )
-def test_restore_does_not_drop_a_unit_that_has_already_left(tmp_path: Path, known_ids, dropped_ids):
-    write_conf(tmp_path, application="controller", departed=["1", "2"])
+def test_restore_does_not_drop_a_unit_that_has_already_left(tmp_path: Path, known_ids, addresses, voters, dropped_ids):
+    write_conf(tmp_path, application="controller", departed=["1", "2"], **{"db-voters": voters})
     store = Store(tmp_path)
-    store.save_members(Members(known=tuple(Known(i, f"controller-{i}-7") for i in known_ids)))
+    store.save_members(Members(known=tuple(Known(i, f"controller-{i}-7") for i in known_ids), addresses=addresses))
     in_backup = tuple(Known(i, f"controller-{i}-7") for i in "123")
 
     force_new_cluster.begin_anew(force_new_cluster.target(tmp_path, ME), "restore", 2, lambda *_: in_backup, "failed")

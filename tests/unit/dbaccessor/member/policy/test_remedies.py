@@ -19,6 +19,7 @@ from dbaccessor.member.policy.situation import Peer, View
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
 from message_facts import has_facts
+from samples import situations
 from samples.situations import NAMED, SURVIVOR, member
 
 LIBRARY = Path(dbaccessor.__file__).parent
@@ -131,3 +132,13 @@ def test_new_unit_advises_a_repair_only_after_a_long_silence(seconds: float, adv
 
     assert has_facts(wait.reason, "no member", "has responded")
     assert bool(wait.remedy) == advises_repair
+
+
+@pytest.mark.parametrize(("members", "voters"), [("0123", "012"), ("012", "12")], ids=["two survive", "no voter does"])
+def test_pending_unit_is_not_said_to_restore_a_quorum_that_needs_a_rebuild(members: str, voters: str):
+    waiting = situations.conf(removed=("1", "2"), pending_units=("ha/5",), db_voters=tuple(voters))
+
+    problem, remedy = remedies.no_quorum(waiting, ["1", "2"], list(members))
+
+    assert "resume" not in problem
+    assert "rebuild-cluster" in remedy
