@@ -28,6 +28,7 @@ RUN_AS_TYPED = (
     "21d2124b/django.md",
     "21d2124b/schema-patches.md",
     "bb1954f6/sqlite3.md",
+    "4dfd1735/run-controllerd.md",
 )
 # The reference has fragments only.
 TODAY = sorted(page for folder in ("how-to", "explanation") for page in (ROOT / "docs" / folder).glob("*.md"))

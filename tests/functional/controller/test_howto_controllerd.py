@@ -12,12 +12,13 @@ import pytest
 
 from samples import job_files
 
-PAGE = Path(__file__).parents[3] / "docs/how-to/run-controllerd.md"
+ROOT = Path(__file__).parents[3]
 
 
 @pytest.mark.long
-def test_three_controllers_form_a_healthy_cluster_and_stop():
-    page = PAGE.read_text().replace("127.0.0.", f"127.189.{os.getpid() % 250}.")
+@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs/4dfd1735"], ids=["today", "0.8.0"])
+def test_three_controllers_form_a_healthy_cluster_and_stop(folder):
+    page = (ROOT / folder / "run-controllerd.md").read_text().replace("127.0.0.", f"127.189.{os.getpid() % 250}.")
     script = "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL))
     environment = os.environ | {"PATH": f"{sysconfig.get_path('scripts')}:{os.environ['PATH']}"}
 
