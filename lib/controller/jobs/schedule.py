@@ -6,14 +6,20 @@ This module needs cronsim, so it runs in controllerd, hactl and tests, but never
 from __future__ import annotations
 
 import datetime
+import functools
+import importlib.resources
 import math
 import zoneinfo
 from dataclasses import replace
+from typing import Final
 
 from cronsim import CronSim, CronSimError
 
 from controller.jobs import cron, cron_advice
 from controller.jobs.definition import Definition
+
+# How far new time zone rules can move a slot: the amounts by which clocks change for daylight saving time.
+_RULE_SHIFTS_SECONDS: Final = (1800, 3600, 7200)
 
 
 class Ambiguous(ValueError):
@@ -103,7 +109,32 @@ def due_slot(definition: Definition, after: float, now: float) -> float | None:
     return slot
 
 
+def postponed_slot(definition: Definition, slot: float) -> float:
+    """Return the later time to which new time zone rules have moved a past slot, or otherwise the slot itself.
+
+    The old rules are unknown. A slot counts as postponed if the schedule no longer has it, and the nearest slot that it
+    does have is one clock change later.
+    """
+    if definition.timezone == "UTC":
+        return slot
+    later_slot = next_slot(definition, slot)
+    shift_seconds = later_slot - slot
+    if shift_seconds in _RULE_SHIFTS_SECONDS and next_slot(definition, slot - shift_seconds - 1) == later_slot:
+        return later_slot
+    return slot
+
+
 def _iterate_cron(definition: Definition, start: float) -> CronSim:
     text = (definition.cron or "").strip()
     expression = cron.NICKNAMES.get(text, text)
-    return CronSim(expression, datetime.datetime.fromtimestamp(start, zoneinfo.ZoneInfo(definition.timezone)))
+    return CronSim(expression, datetime.datetime.fromtimestamp(start, _load_zone(definition.timezone)))
+
+
+@functools.cache
+def _load_zone(name: str) -> zoneinfo.ZoneInfo:
+    """Load a zone from the tzdata package. `ZoneInfo` prefers the machine's rules, which differ between controllers."""
+    rules = importlib.resources.files("tzdata") / "zoneinfo" / name
+    if not rules.is_file():  # Only the machine has names such as "localtime".
+        return zoneinfo.ZoneInfo(name)
+    with rules.open("rb") as file:
+        return zoneinfo.ZoneInfo.from_file(file, key=name)

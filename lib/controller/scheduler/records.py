@@ -228,7 +228,12 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
         retry = self.next_retry(definition)
         if retry is not None:
             return retry.due_at(definition, now)
-        return schedule.next_slot(definition, after=self.cursor or now)
+        return schedule.next_slot(definition, after=self.effective_cursor(definition) or now)
+
+    def effective_cursor(self, definition: Definition) -> float:
+        """Return the cursor under the current time zone rules, so that a slot that they postpone does not run twice."""
+        # Without `gaps`, no slot of this schedule has run, and the cursor is the time when it was installed or resumed.
+        return schedule.postponed_slot(definition, self.cursor) if self.gaps else self.cursor
 
     def next_retry(self, definition: Definition) -> Retry | None:
         """Return the pending retry, unless a new version of the job allows fewer retries."""
@@ -302,12 +307,13 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
 
     def _start_slot(self, definition: Definition, run: Started) -> Record:
         """Start the latest slot that is due. The earlier ones are skipped."""
-        slot = schedule.due_slot(definition, after=self.cursor, now=run.time)
+        cursor = self.effective_cursor(definition)
+        slot = schedule.due_slot(definition, after=cursor, now=run.time)
         if slot is None:
             return self
         if slot in self.early_slots:
             return replace(self, cursor=slot)
-        skipped = _count_slots_between(definition, after=self.cursor, before=slot)
+        skipped = _count_slots_between(definition, after=cursor, before=slot)
         gaps = (*self.gaps, skipped)[-_MAX_GAPS:]
         return replace(self, running=replace(run, slot=slot), cursor=slot, retry=None, gaps=gaps)
 

@@ -185,9 +185,10 @@ async def _add_skipped_slots(
     is_at_due_slot = has_started or ran_early
     # The slot at the cursor then gets a row of its own. Slots are whole seconds, so half a second excludes just that.
     until = after.cursor - 0.5 if is_at_due_slot else after.cursor
-    last_slot = schedule.due_slot(definition, after=before.cursor, now=until)
+    cursor = before.effective_cursor(definition)
+    last_slot = schedule.due_slot(definition, after=cursor, now=until)
     if last_slot is not None:
-        first_slot = schedule.next_slot(definition, after=before.cursor)
+        first_slot = schedule.next_slot(definition, after=cursor)
         reason = _reason_for_skip(before, after, first_slot, is_at_due_slot=is_at_due_slot)
         await _add_final_row(
             tx, job, outcome="skipped", is_routine=reason == BUSY, slot=first_slot, last_slot=last_slot, reason=reason

@@ -74,6 +74,12 @@ CHANGES = (
         f"{_RECORDS}::test_no_slot_starts_twice_under_failovers_restores_pauses_and_skewed_clocks",
     ),
     Change(
+        "new time zone rules start a slot again",
+        "controller.scheduler.records:Record.effective_cursor",
+        "lambda self, definition: self.cursor",
+        f"{_RUNS}::test_daily_job_runs_once_on_the_day_when_its_time_zone_rules_change",
+    ),
+    Change(
         "a new schedule starts a slot of the past",
         "controller.scheduler.records:Record.reschedule",
         "lambda self, epoch, now, keeps_work: original(self, epoch, self.cursor or now, keeps_work=keeps_work)",

@@ -1,5 +1,9 @@
 import datetime
+import importlib.resources
+import os
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -10,6 +14,35 @@ from controller.jobs.definition import Definition
 
 def at(text):
     return datetime.datetime.fromisoformat(f"{text}Z").timestamp()
+
+
+@pytest.mark.parametrize(("zone", "expected"), [("America/Vancouver", "10:30"), ("Site/Office", "11:30")])
+def test_machine_rules_apply_only_to_a_zone_that_tzdata_lacks(tmp_path, zone, expected):
+    # Vancouver had the same rules as Los Angeles until 2026.
+    old_rules = importlib.resources.files("tzdata") / "zoneinfo/America/Los_Angeles"
+    (tmp_path / zone).parent.mkdir()
+    (tmp_path / zone).write_bytes(old_rules.read_bytes())
+    program = f"""
+from controller.jobs import definition, schedule
+print(schedule.next_slot(definition.Definition(cron="30 3 * * *", timezone={zone!r}), {at("2027-01-10T00:00")}))
+"""
+
+    slot = subprocess.check_output([sys.executable, "-c", program], env=os.environ | {"PYTHONTZPATH": str(tmp_path)})
+
+    assert float(slot) == at(f"2027-01-10T{expected}")
+
+
+@pytest.mark.parametrize("day", ["2030-03-30", "2030-10-26"], ids=["clocks go forward", "clocks go back"])
+@pytest.mark.parametrize(
+    "cron", ["30 2,3 * * *", "0 2,4 * * *", "0 1-3 * * *", "*/30 2 * * *", "0 */2 * * *", "@hourly"]
+)
+def test_no_slot_counts_as_postponed_while_the_rules_are_unchanged(day, cron):
+    definition = Definition(cron=cron, timezone="Europe/Berlin")
+    slot = at(f"{day}T00:00")
+
+    for _ in range(48):
+        slot = schedule.next_slot(definition, slot)
+        assert schedule.postponed_slot(definition, slot) == slot
 
 
 def test_only_the_latest_missed_slot_is_due():

@@ -268,3 +268,29 @@ def test_clock_that_was_ahead_is_reported_and_its_slot_does_not_run_again():
 
     assert [run.slot / HOUR for _ in range(201) if (run := job.run())] == [*range(1, 200), 201]
     assert skipped(job) == [(200, 200, runs.RAN_EARLY)]
+
+
+@pytest.mark.parametrize("refresh_hour", [24, 25, 26, 27, 28, 29, 40])
+@pytest.mark.parametrize("new_zone", ["Etc/GMT-2", "Etc/GMT", "Etc/GMT+1"], ids=["earlier", "later", "two hours later"])
+def test_daily_job_runs_once_on_the_day_when_its_time_zone_rules_change(new_zone, refresh_hour):
+    job = ScheduledJob(Definition(cron="30 3 * * *", timezone="Etc/GMT-1"), 1)
+
+    for hour in range(1, 72):
+        job.now = hour * HOUR
+        if job.start():
+            job.end("succeeded")
+        if hour == refresh_hour:
+            # Without `install`, another zone has the same effect as new rules for the same zone.
+            job.definition = Definition(cron="30 3 * * *", timezone=new_zone)
+            job.adopt()
+
+    assert job.rows("CAST(slot / 86400 AS INT), outcome") == [(day, "succeeded") for day in range(3)]
+
+
+def test_job_that_its_author_moves_by_an_hour_runs_at_the_new_time():
+    job = ScheduledJob(Definition(cron="30 3 * * *", timezone="Europe/Berlin"), 1)
+    old_slot = job.run().slot
+
+    job.install(Definition(cron="30 4 * * *", timezone="Europe/Berlin"))
+
+    assert job.run().slot == old_slot + HOUR
