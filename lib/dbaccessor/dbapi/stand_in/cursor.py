@@ -11,6 +11,7 @@ from typing import Any
 from dbaccessor.dbapi import cursor
 from dbaccessor.dbapi.counters import LastRowid
 from dbaccessor.dbapi.exceptions import ProgrammingError
+from dbaccessor.dbapi.stand_in import subclasses
 from dbaccessor.sql import tokens
 from dbaccessor.sql.parameters import Parameters
 
@@ -101,7 +102,7 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
 
     def _check_initialized(self) -> None:
         if self._connection is None:
-            raise ProgrammingError("Base Cursor.__init__ not called.")
+            raise ProgrammingError(f"Base Cursor.__init__ not called. {subclasses.REMEDY}")
 
 
 @functools.lru_cache(256)

@@ -3,8 +3,16 @@
 from __future__ import annotations
 
 import functools
+import inspect
+import sqlite3
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
+
+REMEDY: Final = (
+    "On a cluster, a subclass must call super() instead of the methods of sqlite3.Cursor or sqlite3.Connection,"
+    " or its module must use `from dbaccessor import sqlite3`."
+)
+_QUERY_METHODS: Final = ("execute", "executemany", "executescript", "fetchone", "fetchmany", "fetchall")
 
 
 def rebased(factory: Callable[..., Any], base: type, stand_in: type) -> Callable[..., Any]:
@@ -16,4 +24,22 @@ def rebased(factory: Callable[..., Any], base: type, stand_in: type) -> Callable
 
 @functools.lru_cache(64)
 def _combined(subclass: type, stand_in: type) -> type:
-    return type(subclass.__name__, (subclass, stand_in), {"__module__": subclass.__module__})
+    overridden = [name for name in _QUERY_METHODS if inspect.isfunction(inspect.getattr_static(subclass, name, None))]
+    methods = {name: _with_remedy(subclass, name) for name in overridden}
+    return type(subclass.__name__, (subclass, stand_in), {"__module__": subclass.__module__, **methods})
+
+
+def _with_remedy(subclass: type, name: str) -> Callable[..., Any]:
+    """Wrap a method, to explain the error that it gets if it calls sqlite3's class directly."""
+
+    @functools.wraps(getattr(subclass, name))
+    def method(self: object, /, *args: Any, **kwargs: Any) -> Any:
+        try:
+            return getattr(subclass, name)(self, *args, **kwargs)
+        except sqlite3.ProgrammingError as error:
+            # A connection that the program has closed raises our subclass of this error.
+            if type(error) is sqlite3.ProgrammingError and str(error).endswith("closed database."):
+                error.args = (f"{error} {REMEDY}",)
+            raise
+
+    return method

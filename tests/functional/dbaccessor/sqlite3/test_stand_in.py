@@ -18,6 +18,7 @@ import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor import sqlite3 as stand_in
 from dbaccessor.dbapi import extensions
+from message_facts import with_facts
 from plugins import library_version
 
 TABLES = """
@@ -88,6 +89,39 @@ def test_a_cursor_that_calls_the_standard_class_fails_instead_of_finding_nothing
         with pytest.raises(sqlite3.ProgrammingError, match="closed database"):
             sqlite3.Cursor.fetchall(cursor)
         assert sqlite3.Row(cursor, cursor.fetchone())[name] == 1
+
+
+def test_a_cursor_that_calls_its_base_class_by_name_works_after_the_remedy_in_its_error(connect):
+    def define_cursors(module):
+        class Formatting(module.Cursor):
+            def execute(self, sql, parameters=()):
+                return module.Cursor.execute(self, sql.replace("%s", "?"), parameters)
+
+        class Initializing(module.Cursor):
+            def __init__(self, connection):
+                module.Cursor.__init__(self, connection)
+
+        return Formatting, Initializing
+
+    db = connect()
+
+    for factory in define_cursors(sqlite3):
+        with pytest.raises(sqlite3.ProgrammingError, match=with_facts("super()", "from dbaccessor import sqlite3")):
+            db.cursor(factory).execute("SELECT 1")
+    for factory in define_cursors(stand_in):
+        assert db.cursor(factory).execute("SELECT 1").fetchall() == [(1,)]
+
+
+def test_a_cursor_that_calls_super_gets_no_remedy_for_a_closed_connection(connect):
+    class Own(sqlite3.Cursor):
+        def execute(self, sql):
+            return super().execute(sql)
+
+    cursor = connect().cursor(Own)
+    cursor.connection.close()
+
+    with pytest.raises(sqlite3.ProgrammingError, match=r"closed database\.$"):
+        cursor.execute("SELECT 1")
 
 
 def test_the_schema_reads_as_it_was_declared(same):
