@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import stat
 import subprocess
 import sys
 from pathlib import Path
@@ -88,6 +89,18 @@ def test_pack_fails_without_a_new_file_and_prints_no_old_one(tmp_path: Path, cha
 
     assert (done.returncode, done.stdout) == (1, "")
     assert "packing with" in done.stderr
+
+
+@pytest.mark.needs("namespaces")
+def test_pack_names_a_socket_that_charmcraft_cannot_copy(tmp_path: Path):
+    (tmp_path / "data").mkdir()
+    os.mknod(tmp_path / "data" / "control.socket", stat.S_IFSOCK | 0o600)
+
+    done = pack_on_ubuntu(tmp_path, "cat data/* 2>/dev/null")
+
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "data/control.socket" in done.stderr
+    assert "download" not in done.stderr
 
 
 @pytest.mark.parametrize(
