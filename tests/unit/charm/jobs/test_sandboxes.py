@@ -28,7 +28,8 @@ needs_systemd = pytest.mark.needs("systemd-analyze")
 
 def analyze(*words: str | Path) -> str:
     done = subprocess.run(["systemd-analyze", *words], capture_output=True, text=True, check=True)
-    assert not re.search(r"ha.controller\S*:\d+: ", done.stderr), done.stderr  # A line that systemd ignores.
+    # systemd must not ignore any line, except for one setting that was added in version 255.
+    assert not re.search(r"ha.controller\S*:\d+: (?!Unknown key .*PollLimitIntervalSec)", done.stderr), done.stderr
     return done.stdout
 
 
