@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from controller.api.client.client import Client, ClientError, NotNow, Unavailable
     from controller.api.client.entries import Account, Entry
     from controller.api.client.store import Store, StoreError
-    from controller.api.connection import ConnectionEnded
+    from controller.api.connection import ConnectionEnded, TooLate
     from controller.api.messages import RequestFailed
 
 __all__ = [
@@ -22,6 +22,7 @@ __all__ = [
     "RequestFailed",
     "Store",
     "StoreError",
+    "TooLate",
     "Unavailable",
 ]
 

@@ -10,7 +10,7 @@ import pytest
 import websockets
 from websockets.frames import Close
 
-from controller.api import connection
+from controller.api import TooLate, connection
 from controller.api.connection import Connection, ConnectionEnded
 from controller.api.dial import Kind, PeerError
 from controller.api.scopes import HostPort
@@ -38,6 +38,16 @@ class Ending:
 
     async def close(self, code: int = 1000) -> None:
         self.closed = True
+
+
+def test_request_without_a_response_raises_the_exported_too_late():
+    async def play() -> None:
+        connection = Connection(HostPort("10.0.0.1", 17070), "0", Ending())  # type: ignore[arg-type]
+        with pytest.raises(TooLate):
+            await connection.call("Pinger", 1, "Ping", deadline_seconds=0.01)
+        await connection.close()
+
+    asyncio.run(play())
 
 
 def test_close_during_send_raises_once_and_leaks_no_exception():
