@@ -13,14 +13,43 @@ from db_cluster import AppBag, UnitBag
 RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
 
 
+def read_databags(file: Path) -> tuple[AppBag, dict[str, UnitBag]]:
+    """Parse the peer relation in the output of `juju show-unit`."""
+    ((own_name, own_unit),) = yaml.safe_load(file.read_text()).items()
+    peers = own_unit["relation-info"][0]
+    units = {**peers["related-units"], own_name: peers["local-unit"]}
+    return AppBag.parse(peers["application-data"]), {name: UnitBag.parse(unit["data"]) for name, unit in units.items()}
+
+
 @pytest.mark.parametrize("folder", sorted(RELEASED.iterdir()), ids=lambda path: path.name)
 def test_a_newer_leader_keeps_the_cluster_and_its_address_map(folder: Path):
-    seen = yaml.safe_load((folder / "databags.yaml").read_text())["controller/0"]["relation-info"][0]
-    units = {name: UnitBag.parse(unit["data"]) for name, unit in seen["related-units"].items()}
-    units["controller/0"] = UnitBag.parse(seen["local-unit"]["data"])
-    app = AppBag.parse(seen["application-data"])
+    app, units = read_databags(folder / "databags.yaml")
 
     proposal = topology.propose(topology.View(app, units, topology.Goal(frozenset(units))), lambda: "a new cluster")
 
     assert len(app.addresses) == len(units) == 3
     assert (proposal.app, proposal.map_problem) == (app, "")
+
+
+@pytest.mark.parametrize("dying", [{"controller/0", "controller/3"}, set()], ids=["still waiting", "gone"])
+def test_a_newer_leader_continues_a_replacement_that_0_8_0_began(dying: set[str]):
+    """controller/1 was forced out, 4 has no machine, and 6 has joined without a published address."""
+    app, units = read_databags(RELEASED / "format-8" / "replacing-databags.yaml")
+    goal = topology.Goal(frozenset({*units, "controller/4"}), frozenset(dying))
+
+    pending = topology.propose(topology.View(app, units, goal), lambda: "a new cluster")
+
+    assert (pending.app.cluster_uuid, pending.app.departed) == (app.cluster_uuid, ("2",))
+    assert pending.app.addresses == {**app.addresses, "6": "10.77.0.18"}
+    assert "controller/4" in pending.map_problem
+
+    final = topology.propose(
+        topology.View(pending.app, units, topology.Goal(frozenset(units))), lambda: "a new cluster"
+    )
+
+    assert (final.app.cluster_uuid, set(final.app.addresses), final.app.unresolved) == (
+        app.cluster_uuid,
+        {"5", "6"},
+        (),
+    )
+    assert {"0", "1", "2", "3"} <= set(final.app.departed)

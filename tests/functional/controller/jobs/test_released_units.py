@@ -26,6 +26,7 @@ START = """
 import gzip, pathlib, subprocess, sys
 from clusters import hactl, offline
 from clusters.cut_cluster import CutCluster
+from controller.unit import old_storage
 from dbaccessor.network.tls import grants
 from samples import job_files
 
@@ -38,7 +39,7 @@ def rows(name, sql):
     return [tuple(row) for row in ask("/sql", namespace=name, sql=sql)["rows"]]
 
 def unpack(n):
-    return ["tar", "xf", folder / f"charm-{n}.tar.gz", "-C", cluster.state_dir(n)]
+    return ["tar", "xf", folder / f"{prefix}-{n}.tar.gz", "-C", cluster.state_dir(n)]
 
 def unzip(name):
     (root / name).write_bytes(gzip.decompress((folder / f"{name}.gz").read_bytes()))
@@ -51,20 +52,25 @@ def runs(name):
     return ask("/jobs/runs", name=name, limit=500)["runs"][::-1]
 
 folder, source, packages, *hosts = pathlib.Path(sys.argv[1]), *sys.argv[2:]
+prefix = "replacing" if source == "replacing" else "charm"
+ids = sorted(int(file.name.removeprefix(f"{prefix}-").split(".")[0]) for file in folder.glob(f"{prefix}-*.tar.gz"))
 with job_files.open_folder() as root, CutCluster(root, prefix="10.77.0") as cluster:
-    cluster.address = lambda n: f"10.77.0.{hosts[n]}"
-    numbers = range(3 if source == "disks" else 1)
-    if source == "disks":
+    cluster.address = lambda n: f"10.77.0.{hosts[ids.index(n)]}"
+    numbers = [0] if source.startswith("backup") else ids
+    if not source.startswith("backup"):
         for n in numbers:
             cluster.state_dir(n).mkdir(mode=0o700)
             subprocess.run(unpack(n), check=True)
             cluster.certify(n)
     else:
         cluster.configure([0])
-        restored = offline.hactl("restore", unzip("backup.tar"), "--into", cluster.state_dir(0), "--new-cluster")
+        restored = offline.hactl("restore", unzip(f"{source}.tar"), "--into", cluster.state_dir(0), "--new-cluster")
         assert packages in restored.stdout + restored.stderr, restored
         # The charm writes this file, so a backup lacks it.
         subprocess.run([*unpack(0), "./job-settings.json"], check=True)
+    if source == "replacing":  # Copied directories would wait for the two controllers that the sample lacks.
+        recovered = offline.hactl("recover", *map(cluster.state_dir, ids), "--into", cluster.state_dir(5), "--apply")
+        assert recovered.returncode == 0, recovered
     cluster.start(*numbers)
     cluster.wait(lambda: cluster.serving(*numbers), "all serve")
     cluster.wait(lambda: "up to date" in hactl.run(cluster.state_dir(0), "workers").stdout, "the workers are loaded")
@@ -122,6 +128,21 @@ AFTER_A_RESTORE = """
     found["released"] = {name: values(name) for name in ("controller", *copies, "app-blog.partial")}
     found["runs"] = [run for run in runs("cutoff") if run["outcome"] != "skipped"]
     found["cutoff"] = rows("job-cutoff", "SELECT attempt FROM cutoff")
+"""
+# The sample of 0.8.0 was restored from a backup that lacks `app-blog`, `job-water` and the `staging` model's database.
+AFTER_A_PARTIAL_RESTORE = """
+    cluster.wait(lambda: ask("/jobs", name="water")["jobs"][0]["state"] != "stopping", "the restored lease has expired")
+    found = {
+        "released": {name: values(name) for name in ("controller", "app-shop")},
+        "databases": [name for (name,) in rows("controller", "SELECT namespace FROM namespace_list")],
+        "owners": {record["name"]: record["owner"] for record in ask("/databases/records")["records"]},
+        "missing": {record["name"]: record["owner"] for record in ask("/databases/records")["missing"]},
+        "recovered": [old_storage.is_recovered(path) for path in old_storage.directories(cluster.state_dir(3))],
+        "machines": {model: ask("/machines", model=model)["machines"] for model in ("prod", "staging")},
+        "packages": {wheel["name"]: wheel["sha256"][:16] for wheel in ask("/jobs/packages")["packages"]},
+        "paused": {job["name"]: job["state"] == "paused" for job in ask("/jobs", name="")["jobs"]},
+        "dust": rows("job-dust", "SELECT * FROM dust"),
+    }
 """
 
 
@@ -244,6 +265,26 @@ def test_units_from_0_7_0_keep_all_their_data(source):
     assert "cut off" in requested["reason"]
     assert found["cutoff"] == [(1,)] * len(found["cutoff"])
     assert 1 <= len(found["cutoff"]) <= len(found["runs"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["disks", "backup", "backup-partial", "replacing"])
+def test_units_from_0_8_0_keep_all_their_data(source):
+    wheel = RELEASED / "format-8" / "chores-1-py3-none-any.whl"
+    packages = {"chores": hashlib.sha256(wheel.read_bytes()).hexdigest()[:16]}
+    hosts = (10, 13, 17, 18) if source == "replacing" else (10, 11, 13)
+
+    found = run_scenario(AFTER_A_PARTIAL_RESTORE, "format-8", source, packages, hosts)
+
+    assert found["released"] == {"controller": VALUES, "app-shop": VALUES}
+    assert {name for name in found["databases"] if not name.startswith("model-")} == {"app-shop", "job-dust", "leases"}
+    assert (found["owners"], found["missing"]) == ({"app-shop": "shop"}, {"app-blog": "blog"})
+    assert found["recovered"] == ([] if source.startswith("backup") else [True])
+    machines = {model: [(m["state"], m["manual"]) for m in listed] for model, listed in found["machines"].items()}
+    assert machines == {"prod": [("pending", True)] * 2, "staging": []}
+    assert found["packages"] == packages == {"chores": "f1cd2424188461d6"}
+    assert found["paused"] == {"dust": False, "water": True}
+    assert len(found["dust"]) == 1
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""Relations established under 0.6.0 and 0.7.0 keep working with a newer charm and a newer charm library."""
+"""Relations established under 0.6.0 to 0.8.0 keep working with a newer charm and a newer charm library."""
 
 import contextlib
 import dataclasses
@@ -20,6 +20,7 @@ from message_facts import has_facts
 
 FOLDER = Path(__file__).parents[3] / "golden" / "released-data" / "format-6"
 AFTER_A_RESTORE = FOLDER.with_name("format-7")
+AFTER_A_PARTIAL_RESTORE = FOLDER.with_name("format-8")
 CREDENTIAL = {"tls-cert": "CERT", "tls-key": "KEY"}
 PEER_KEYS = ("applications", "database-owners")
 DATABASES = {1: "app-shop.20261231t234301", 3: "app-shop.47331a273b23f642", 4: "app-blog"}
@@ -73,13 +74,18 @@ def test_each_relation_keeps_its_database_its_credential_and_its_keys(machine, a
         assert released.keys() <= told.keys()
 
 
-def test_a_served_application_keeps_its_database_and_a_waiting_one_gets_no_empty_one(machine):
-    released = relations_in("databags-shop.yaml", folder=AFTER_A_RESTORE)[1]["application-data"]
+@pytest.mark.parametrize(
+    ("folder", "database"),
+    [(AFTER_A_RESTORE, "app-shop.20270102t002259"), (AFTER_A_PARTIAL_RESTORE, "app-shop")],
+    ids=["0.7.0", "0.8.0"],
+)
+def test_a_served_application_keeps_its_database_and_a_waiting_one_gets_no_empty_one(machine, folder, database):
+    released = relations_in("databags-shop.yaml", folder=folder)[1]["application-data"]
 
-    out, accesses = take_over(machine, AFTER_A_RESTORE)
+    out, accesses = take_over(machine, folder)
 
     shop, blog = (out.get_relation(number).local_app_data for number in (1, 2))
-    assert (shop["database"], shop["secret-tls"]) == ("app-shop.20270102t002259", released["secret-tls"])
+    assert (shop["database"], shop["secret-tls"]) == (database, released["secret-tls"])
     assert shop["tls-ca"].endswith(accesses["1"]["authority"])
     assert released.keys() <= shop.keys()
     assert not {"database", "secret-tls"} & blog.keys()
@@ -113,21 +119,29 @@ def test_the_library_reads_the_response_of_a_released_charm(site, answers, numbe
     assert found == Database(DATABASES[number], endpoints, told["tls-ca"], "CERT", "KEY")
 
 
-def test_the_library_finds_a_database_only_for_the_served_application(site):
+@pytest.mark.parametrize(
+    ("folder", "file", "database", "hosts"),
+    [
+        (AFTER_A_RESTORE, "databags-shop.yaml", "app-shop.20270102t002259", (10, 13, 14)),
+        (AFTER_A_PARTIAL_RESTORE, "databags-shop.yaml", "app-shop", (10, 11, 13)),
+        # The last address is only in its own unit's databag.
+        (AFTER_A_PARTIAL_RESTORE, "replacing-databags-shop.yaml", "app-shop", (10, 11, 13, 17, 18)),
+    ],
+    ids=["0.7.0", "0.8.0", "0.8.0 during a replacement"],
+)
+def test_the_library_finds_a_database_only_for_the_served_application(site, folder, file, database, hosts):
     def get_database(name):
-        (seen,) = relations_in(name, folder=AFTER_A_RESTORE).values()
+        (seen,) = relations_in(name, folder=folder).values()
         bag = seen["application-data"]
+        unit_bags = {int(unit.partition("/")[2]): entry["data"] for unit, entry in seen["related-units"].items()}
         secrets = {testing.Secret(CREDENTIAL, id=bag["secret-tls"])} if "secret-tls" in bag else set()
-        given = testing.State(relations={testing.Relation("controller", remote_app_data=bag)}, secrets=secrets)
-        with site(site.on.upgrade_charm(), given) as manager:
+        related = testing.Relation("controller", remote_app_data=bag, remote_units_data=unit_bags)
+        with site(site.on.upgrade_charm(), testing.State(relations={related}, secrets=secrets)) as manager:
             return manager.charm.databases["controller"].get_database()
 
-    shop = get_database("databags-shop.yaml")
+    shop = get_database(file)
 
-    assert (shop.name, shop.endpoints) == (
-        "app-shop.20270102t002259",
-        tuple(f"10.77.0.{n}:17666" for n in (10, 13, 14)),
-    )
+    assert (shop.name, shop.endpoints) == (database, tuple(f"10.77.0.{host}:17666" for host in hosts))
     assert get_database("databags-blog.yaml") is None
 
 
