@@ -58,7 +58,7 @@ jobs:
       - run: scripts/setup
       - name: Install the newer Pythons for all users
         run: |
-          for version in 3.12 3.13 3.14; do
+          for version in 3.12 3.13 3.14 3.15; do
             $CREATE --prefix "/opt/python$version" "python=$version"
             ln -s "/opt/python$version/bin/python$version" /usr/local/bin/
           done
