@@ -113,6 +113,7 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "controller.plugins.compatibility",
         "controller.plugins.rollout",
         "controller.plugins.wheels",
+        "dbaccessor",  # Only for its version.
         "dbaccessor.conf",
         "dbaccessor.epoch",
         "dbaccessor.errors",

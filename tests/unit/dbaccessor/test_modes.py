@@ -79,7 +79,6 @@ def test_messages_that_a_user_of_connect_sees_do_not_say_controller():
     # These texts are for the charm, for DbAccessor, or for a metric's description.
     assert found == {
         "authority",
-        "charm_hooks",
         "metrics",
         "signing",
         "status_view",
