@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import struct
 from asyncio import sslproto
 
 _TLS_BUFFER_BYTES = 16 * 1024
@@ -39,6 +40,11 @@ def end_if_silent(stream: socket.socket, seconds: int) -> None:
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, seconds - 1)
     # The kernel sends no probes while sent data is not acknowledged. This option sets the same limit for that case.
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000 * seconds)
+
+
+def reset_on_close(stream: socket.socket, *, enabled: bool) -> None:
+    """Set whether closing this TCP connection, or the exit of its process, resets it and discards the unsent data."""
+    stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", enabled, 0))
 
 
 def keep_tls_buffers_small() -> None:

@@ -26,6 +26,7 @@ from dbaccessor.network.dial import Dialer, DialError, RefusedByPeer
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.network.tls_stream import Stream
 from dbaccessor.state.identity import controller_of
+from dbaccessor.support import transports
 
 # The pause between connection attempts to a peer that was still reachable a moment ago.
 _PERSIST_PAUSE_SECONDS: Final = 0.05
@@ -139,6 +140,8 @@ class RaftDialer:
                 raise RefusedByPeer(
                     f"{name} at {dialer.book.describe(address)} refused the connection: {answer.reason}", answer
                 )
+            # Otherwise the kernel would keep sending a dead leader's buffered data, which counts as its heartbeats.
+            transports.reset_on_close(stream.socket, enabled=True)
         except BaseException:
             endpoint.avoid()
             stream.close()
@@ -151,16 +154,19 @@ class RaftDialer:
             on_message=on_message,
             stored=lambda: self._stored(answer.dqlite_id),
         )
-        pump = Pump(stream, ours, node=False, passing=functools.partial(self._guard, repeats))
+        pump = Pump(stream, ours, node=False, passing=functools.partial(self._guard, stream, repeats))
         task = self._thread.own(pump.run(), pump.close)
         self.processes[task] = answer.process
         task.add_done_callback(self.processes.pop)
         self.dead_links.add(stream.socket, task.cancel)
         return theirs
 
-    def _guard(self, repeats: Repeats, data: memoryview) -> memoryview:
+    def _guard(self, stream: Stream, repeats: Repeats, data: memoryview) -> memoryview:
         try:
             return self._guards.leaving(repeats.without(data))
-        except UnknownMessage as error:
-            self._on_unparsed(error)
+        except OSError as error:
+            # The node is still running. Deliver what was forwarded, or a large entry might never cross a slow link.
+            transports.reset_on_close(stream.socket, enabled=False)
+            if isinstance(error, UnknownMessage):
+                self._on_unparsed(error)
             raise

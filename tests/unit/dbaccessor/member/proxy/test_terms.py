@@ -71,7 +71,7 @@ def test_no_vote_request_passes_behind_an_unparsable_message(pair, caplog, monke
     zero, one = pair
     monkeypatch.setattr(zero.raft_dialer, "_on_unparsed", transport._RaftTraffic(lambda: zero.terms).record_unparsed)
     if guarding == "receiver":  # An earlier version forwards what it cannot parse.
-        monkeypatch.setattr(zero.raft_dialer, "_guard", lambda _repeats, data: data)
+        monkeypatch.setattr(zero.raft_dialer, "_guard", lambda _stream, _repeats, data: data)
     longer_result = message(protocol.APPEND_ENTRIES_RESULT, words(3, 0, 7, 0, 0))
     near, far = connect(zero, one)
     with near, far, far.makefile("rb") as arriving:
