@@ -40,6 +40,7 @@ int dqlite_version_number(void);
 int sqlite3_libversion_number(void);
 int dbaccessor_peek_autocommit(void *db);
 uint64_t dbaccessor_commit_index(dqlite_node *n);
+uint64_t dbaccessor_last_index(dqlite_node *n);
 
 const char *dbaccessor_disk_failure(dqlite_node *n);
 

@@ -1,6 +1,6 @@
 """Runs one Dqlite node in this process, and changes a node's data directory while the node is stopped.
 
-All calls here block. Only `Node.pace_snapshots` and `Node.commit_index` are thread-safe.
+All calls here block. Only `Node.pace_snapshots`, `Node.commit_index` and `Node.log_indexes` are thread-safe.
 
 The library calls our connect function from its own threads, at any time between start and stop, to reach other members.
 Its built-in role management is disabled, because `dbaccessor.dqlite.roles` assigns the roles.
@@ -129,6 +129,14 @@ class Node:
         """Return raft's commit index, or None if the node is not running. Requires the engine."""
         with self._settings_lock:  # `stop` clears the handle under this lock.
             return None if self._handle is None else int(self._library.c.dbaccessor_commit_index(self._handle))
+
+    def log_indexes(self) -> tuple[int, int] | None:
+        """Return raft's commit index and last index, for monitoring only. Return None unless the engine is running."""
+        c = self._library.c
+        with self._settings_lock:
+            if self._handle is None or not self._library.has("dbaccessor_last_index"):
+                return None
+            return int(c.dbaccessor_commit_index(self._handle)), int(c.dbaccessor_last_index(self._handle))
 
     def disk_failure(self) -> str | None:
         """Return the write error that has stopped raft until the next start, or None. Only the engine reports it."""

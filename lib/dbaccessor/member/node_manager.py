@@ -73,6 +73,10 @@ class NodeManager:
         """Return raft's commit index, or None if no node is running or its library does not report the index."""
         return self._node.commit_index() if self._node is not None and native.load().pinned else None
 
+    def log_indexes(self) -> tuple[int, int] | None:
+        """Return raft's commit index and last index, or None if they are unknown."""
+        return None if self._node is None else self._node.log_indexes()
+
     def leads(self) -> bool | None:
         """Return whether the node was the leader when last probed, or None if it is running but did not respond."""
         if self.probe is None:
