@@ -135,6 +135,7 @@ def action_results(status: Status, *, json: bool = True) -> dict[str, str]:
         "cluster-uuid": cluster.uuid,
         "epoch": str(cluster.epoch.number),
         "generation": str(status.conf.generation),
+        "problem": cluster.problem,
         "advice": cluster.advice,
         "reason": without_node_ids(status.reason, units=cluster.units),
         "address-notes": "; ".join(status.address_notes),

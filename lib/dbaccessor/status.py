@@ -74,6 +74,18 @@ class Member(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     absence: str = ""  # The `Absence` that it announced before it stopped.
 
 
+class Stall(msgspec.Struct, frozen=True, rename="kebab"):
+    """Commits are outstanding, and none has completed for `seconds`.
+
+    When the stall was detected, `entries` log entries were waiting. `size_bytes` is the size of the largest message
+    that carried any of them, or 0 if that is unknown.
+    """
+
+    seconds: int
+    entries: int = 0
+    size_bytes: int = 0
+
+
 class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """This controller's cluster. `may_lose` is how many of the responding voters can fail at the same time."""
 
@@ -86,6 +98,7 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     may_lose: int = 0
     problem: str = ""
     advice: str = ""
+    stall: Stall | None = None
     dropped: Sequence[str] = []
     log_ended_at: int = 0  # The last log index at the latest forced reconfiguration, 0 if there was none.
     members: Sequence[Member] = []

@@ -17,6 +17,8 @@ _MUTE_SECONDS = 5.0
 ABSENT_SECONDS = 10.0
 # A member that has been silent for less than this may just be rebooting, so the charm does not suggest a repair yet.
 REBOOT_SECONDS = 60.0
+# A report that commits have stalled expires after this long, unless it is repeated.
+STALL_REPORT_SECONDS = 5.0
 
 
 @dataclass(frozen=True)

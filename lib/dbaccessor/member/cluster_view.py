@@ -18,7 +18,7 @@ from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.policy import epochs
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.identity import Identity, controller_of
-from dbaccessor.status import UNSETTLED
+from dbaccessor.status import UNSETTLED, Stall
 
 _ROLES = {str(role): role for role in Role}
 _NOT_FOLLOWING = "it is not following the leader; if this persists, restart it"
@@ -83,6 +83,11 @@ class ClusterView:
         """Return the leader's report on the members, or an empty report if no leader provides one."""
         answer = self.own if self.leading else self.leader_answer
         return (answer.roles if answer is not None else None) or RolesReport()
+
+    @property
+    def stall(self) -> Stall | None:
+        """Return the stall of the leader's commits, or None if there is no leader or no known stall."""
+        return self.own.stall if self.leader else None
 
     @property
     def ailing(self) -> dict[int, str]:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from dbaccessor import __version__, timing
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import MemberFact
+from dbaccessor.dqlite.raft.backlog import Backlog
 from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.database_sizes import DatabaseSizes
@@ -21,6 +22,7 @@ from dbaccessor.member.proxy.listening import Listening
 from dbaccessor.member.proxy.peer_news import PeerNews
 from dbaccessor.member.raft_log_end import LogEnd
 from dbaccessor.member.roster import Roster
+from dbaccessor.member.stall_watch import StallWatch
 from dbaccessor.member.waits import Departure, Problems
 from dbaccessor.network.dial import Dialer
 from dbaccessor.network.handshake import Answer, RolesReport
@@ -54,6 +56,7 @@ class Monitor:
 
     def __post_init__(self) -> None:
         self._log_end = LogEnd(self.store.data_dir)
+        self._stall_watch = StallWatch()
         # The monotonic time since which a leader has reported that this node is not a member. Otherwise infinity.
         self._removed_since = math.inf
         self._had_leader_at = -math.inf
@@ -104,6 +107,8 @@ class Monitor:
             or (f"{fault}; it will restart automatically; if this persists, see its log" if fault else ""),
             retiring=self.departure.stopping or self.departure.leaving,
             roles=RolesReport(health.lagging, self.roles.pending, health.left_behind, health.lags, health.refusing),
+            stall=self._stall_watch.stall if running else None,
+            reports_stalls=True,
             version=__version__,
             workers=self.workers(),
             nearly_full=self.database_sizes.nearly_full,
@@ -125,6 +130,8 @@ class Monitor:
         await self.start_permit.poll(self.identity, running=self.node.running)
         cluster_view = self.cluster_view()
         self.node.record_leader(cluster_view.leader)
+        backlog = self.node.terms.backlog if self.node.terms is not None else Backlog()
+        self._stall_watch.poll(cluster_view, backlog, self.node.log_indexes())
         await self._watch_raft(cluster_view)
         is_removed = cluster_view.removed and self.identity is not None and self.identity.state == "member"
         self._removed_since = min(self._removed_since, time.monotonic()) if is_removed else math.inf

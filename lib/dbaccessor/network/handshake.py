@@ -33,7 +33,7 @@ from dbaccessor.dqlite.raft.entries import Entry, LastEntry
 from dbaccessor.network.processes import Process
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import Epoch
-from dbaccessor.status import DatabaseSize, Workers
+from dbaccessor.status import DatabaseSize, Stall, Workers
 from dbaccessor.support import decoding
 
 MAGIC = b"HAC1"
@@ -150,6 +150,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `free_pages`: the databases with the most free pages.
     - `can_shrink`, `all_can_shrink`: whether this node supports shrinking a database, and whether every member has
       reported that it does (`dbaccessor.client.aio.shrinking`).
+    - `stall`: set while commits have stalled (`dbaccessor.member.stall_watch`). `reports_stalls` is false for an
+      earlier version, which never sets it.
     """
 
     accepted: bool
@@ -193,6 +195,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     tentative_epoch: Epoch | None = None
     backup: str = ""
     had_leader: bool = False
+    stall: Stall | None = None
+    reports_stalls: bool = False
 
 
 class Outcome(msgspec.Struct, frozen=True):

@@ -22,6 +22,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple, cast
 
+from dbaccessor.dqlite.raft.backlog import Backlog
 from dbaccessor.dqlite.raft.following import Following
 from dbaccessor.dqlite.raft.progress import Progress
 from dbaccessor.dqlite.raft.protocol import LogEnd, Message, Pieces, Traffic, UnknownMessage
@@ -73,6 +74,7 @@ class Terms:
         # The connection on which the leader of the newest term sent its last message. Only the proxy's thread uses it.
         self.leading: Listener | None = None
         self.progress = Progress()
+        self.backlog = Backlog()
         self.following = Following()
         self.indexes = indexes or Indexes()
         self.recent_entries = RecentEntries()
@@ -186,6 +188,7 @@ class Listener:
 
     def _record_any(self, message: Message) -> None:
         self._terms.following.record_received(message)
+        self._terms.backlog.record(message)
         self._terms.progress.record_received(self._sender, message)
         self._terms.indexes.record_received(self._sender, message, self.is_taken)
 

@@ -74,7 +74,7 @@ def large_entry(root, mib, mbit):
         reported_states = set()
         while not insert.done():
             cluster = served_members.status(root / str(leader)).get("cluster") or {}
-            reported_states.add(cluster.get("health"))
+            reported_states.add("stalled" if cluster.get("stall") else cluster.get("health"))
             time.sleep(0.2)
         insert.result()
 

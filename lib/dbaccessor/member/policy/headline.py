@@ -48,6 +48,8 @@ def _describe_controller(status: Status) -> Line:
     if is_blocked:
         return Line("blocked", notes[0])
     workers = status.workers
+    if cluster.stall is not None and (workers.problem or not workers.ready):  # The stall is the likely cause.
+        return Line("blocked" if workers.problem else "waiting", _with_remedy(cluster.problem, cluster.advice))
     if workers.problem:
         return Line("blocked", _with_remedy(workers.problem, "see `hactl engine`"))
     if not workers.ready:

@@ -19,7 +19,7 @@ from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.node_manager import NodeManager
-from dbaccessor.member.policy import remedies
+from dbaccessor.member.policy import remedies, stall_messages
 from dbaccessor.member.proxy.drain import Drain
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import StatusRecord, stamp
@@ -56,6 +56,7 @@ class StatusDocument:
         cluster_section = None
         if view.identity is not None:
             verdict = _assess_health(view, view.identity, conf, status_record.waits, running=self.node.running)
+            verdict = _add_stall(verdict, view, conf)
             units = conf.units if conf is not None else {}
             cluster_section = _build_cluster_section(
                 view, view.identity, verdict, self.dialer.book, self.roster.known.dropped, units
@@ -165,6 +166,25 @@ def _is_joining(member: Member, view: ClusterView, conf: ControllerConf | None) 
     return is_new and not has_run and remedies.may_be_rebooting(conf, view.unchanged_seconds.get(controller_id, 0.0))
 
 
+def _add_stall(
+    verdict: tuple[Health, str, str], view: ClusterView, conf: ControllerConf | None
+) -> tuple[Health, str, str]:
+    """Put any stall first in the verdict. Other problems are kept, because they may be its cause."""
+    if view.stall is None:
+        return verdict
+    health, problem, advice = verdict
+    if health == "healthy":
+        advice = ""
+    follower_ids = {m.dqlite_id for m in view.members if m.name != view.leader}
+    working_ids = {dqlite_id for dqlite_id, answer in view.running.items() if not answer.ailing}
+    remedy = stall_messages.remedy(
+        remedies.named(conf, [controller_of(view.leader)]),
+        can_stop_leader=quorum.has_quorum(view.members, follower_ids & working_ids),
+    )
+    problems = [stall_messages.problem(view.stall), problem]
+    return "degraded", "; ".join(filter(None, problems)), "; ".join(filter(None, [remedy, advice]))
+
+
 def _build_cluster_section(
     view: ClusterView,
     identity: Identity,
@@ -192,6 +212,7 @@ def _build_cluster_section(
         may_lose=may_lose,
         problem=problem,
         advice=advice,
+        stall=view.stall,
         dropped=natural_order.sort({controller_of(known.name) for known in dropped}),
         log_ended_at=identity.log_ended_at,
         members=[

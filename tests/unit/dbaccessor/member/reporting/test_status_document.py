@@ -19,7 +19,7 @@ from dbaccessor.member.reporting import status_document
 from dbaccessor.network.dial import AddressBook
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.identity import Epoch, Known, controller_of
-from dbaccessor.status import Cluster, Workers
+from dbaccessor.status import Cluster, Stall, Workers
 from message_facts import has_facts
 from samples.situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
 from samples.statuses import typed
@@ -315,3 +315,30 @@ def test_more_units_are_advised_only_if_fewer_than_three_exist(changes: dict[str
 
     assert section.advice.startswith("not HA")
     assert ("add units" in section.advice) == needs_units
+
+
+def stalled(answering, seconds=12, leader=LEADER):
+    return told(answering, leader, answers={0: {"stall": Stall(seconds, 2, 4 << 20)}})
+
+
+def test_stall_degrades_the_cluster_and_names_its_duration_size_and_remedy():
+    health, problem, advice = stalled({0, 1, 2}, seconds=75)
+
+    assert health == "degraded"
+    assert has_facts(problem, "stalled", "1 min", "4.0 MiB")
+    assert has_facts(advice, "disks", "network", "controller 0", "stop it")
+
+
+def test_stall_message_does_not_change_every_second():
+    assert stalled({0, 1, 2}, seconds=12) == stalled({0, 1, 2}, seconds=25)
+
+
+def test_stall_keeps_other_problems_and_does_not_advise_losing_the_quorum():
+    _, problem, advice = stalled({0, 1})
+
+    assert has_facts(problem, "stalled", "controller 2 is not responding")
+    assert "stop it" not in advice
+
+
+def test_stall_does_not_hide_a_lost_quorum():
+    assert stalled({0}, leader="") == told({0})

@@ -1,0 +1,100 @@
+"""Detects that commits have stalled: the leader has uncommitted entries, but its commit index is not advancing.
+
+The leader measures this, and the other members repeat its report. A stall is only reported, never acted on, because a
+bad link cannot be told from a large transaction (docs/explanation/failover.md).
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+
+from dbaccessor import timing
+from dbaccessor.dqlite.protocol.wire import Role
+from dbaccessor.dqlite.raft.backlog import Backlog
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.policy import stall_messages
+from dbaccessor.status import Stall
+from dbaccessor.support.majority import quorum
+
+log = logging.getLogger(__name__)
+
+STALL_SECONDS: Final = 10.0
+
+
+class StallWatch:
+    """Tracks `stall`, which is None unless commits are known to have stalled. Use it on the worker's loop."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self.stall: Stall | None = None
+        self._clock = clock
+        self._commit_index = 0
+        # An election does not reset this, because one leader after another may fail to commit.
+        self._waiting_since = math.inf
+        self._assessed_at = -math.inf
+
+    def poll(self, view: ClusterView, backlog: Backlog, node_indexes: tuple[int, int] | None) -> None:
+        """Update `stall`. `node_indexes` are the node's commit index and last index, if its library reports them."""
+        now = self._clock()
+        local_stall = self._measure(view, backlog, node_indexes, now)
+        if view.leading:
+            stall = local_stall
+        elif (answer := view.leader_answer) is None:
+            # Don't clear the stall immediately, because a bad link also delays the leader's responses.
+            if self.stall is not None and now - self._assessed_at >= timing.STALL_REPORT_SECONDS:
+                log.warning("no longer reporting stalled commits, because no leader is responding")
+                self.stall = None
+            return
+        elif answer.reports_stalls:
+            stall = answer.stall
+        else:
+            stall = local_stall if _is_awaited(view) else None
+        self._assessed_at = now
+        self._record(stall)
+
+    def _measure(
+        self, view: ClusterView, backlog: Backlog, node_indexes: tuple[int, int] | None, now: float
+    ) -> Stall | None:
+        """Return the stall as this node sees it. A follower also sees one if only its own link is slow."""
+        if view.leading and node_indexes is not None:
+            commit_index, last_index = node_indexes
+        elif view.leading and len(_voter_ids(view)) == 1:  # It may have no follower, so its messages may be outdated.
+            commit_index, last_index = 0, 0
+        else:
+            commit_index, last_index = backlog.commit_index, backlog.last_index
+        if last_index <= commit_index:
+            self._waiting_since = math.inf
+        elif commit_index != self._commit_index or self._waiting_since == math.inf:
+            self._waiting_since = now
+        self._commit_index = commit_index
+        if (seconds := now - self._waiting_since) < STALL_SECONDS:
+            return None
+        return Stall(int(seconds), last_index - commit_index, backlog.largest_bytes(commit_index))
+
+    def _record(self, stall: Stall | None) -> None:
+        if stall is None:
+            if self.stall is not None:
+                log.warning("commits are no longer stalled, after at least %d s", self.stall.seconds)
+            self.stall = None
+        elif self.stall is None:
+            log.warning("%s", stall_messages.problem(stall))
+            self.stall = stall
+        else:  # Keep the description, because each change to the status line triggers a charm hook.
+            self.stall = msgspec.structs.replace(self.stall, seconds=stall.seconds)
+
+
+def _is_awaited(view: ClusterView) -> bool:
+    """Return whether the leader reports that this node lacks entries, and that no quorum is further ahead."""
+    lags = dict(view.roles.lags)
+    local_lag = lags.get(view.identity.dqlite_id, 0) if view.identity is not None else 0
+    voter_ids = _voter_ids(view)
+    return local_lag > 0 and sum(lags.get(i, math.inf) < local_lag for i in voter_ids) < quorum(len(voter_ids))
+
+
+def _voter_ids(view: ClusterView) -> list[int]:
+    return [member.dqlite_id for member in view.members if member.role is Role.VOTER]

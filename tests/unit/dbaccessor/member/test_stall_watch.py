@@ -1,0 +1,101 @@
+"""When a leader or a follower reports that commits have stalled."""
+
+import pytest
+
+from dbaccessor.dqlite.local_node import MemberFact, Probe
+from dbaccessor.dqlite.raft.backlog import Backlog
+from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message
+from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.stall_watch import StallWatch
+from dbaccessor.network.handshake import Answer, RolesReport
+from dbaccessor.status import Stall
+from samples.situations import ME, NAMES
+
+VOTERS = tuple(MemberFact(100 + n, name, "voter") for n, name in enumerate(NAMES))
+LEADING = ClusterView(ME, Probe(ME.name, VOTERS))
+LEADERLESS = ClusterView(ME, Probe("", VOTERS))
+
+
+def following(**report):
+    cluster = {"cluster_uuid": ME.cluster_uuid, "epoch": ME.epoch, "members": VOTERS}
+    answer = Answer(accepted=True, name=NAMES[1], leading=True, **cluster, **report)
+    return ClusterView(ME, Probe(NAMES[1], VOTERS), {"1": answer})
+
+
+class Node:
+    """A node that has seen entry 8, of 5000 bytes, while the commit index was 7."""
+
+    def __init__(self):
+        self._now = 0
+        self._watch = StallWatch(lambda: self._now)
+        self.backlog = Backlog()
+        self.backlog.record(Message(APPEND_ENTRIES, (1, 7, 1, 7, 1), 5000))
+
+    def poll(self, at, view, indexes=None):
+        self._now = at
+        self._watch.poll(view, self.backlog, indexes)
+        return self._watch.stall
+
+
+def test_stall_lasts_from_the_tenth_second_to_the_next_commit_and_is_logged_twice(caplog):
+    node = Node()
+
+    stalls = [node.poll(at, LEADING, (7, 9)) for at in (0, 9, 10, 11)]
+
+    assert stalls == [None, None, Stall(10, 2, 5000), Stall(11, 2, 5000)]
+    assert node.poll(12, LEADING, (8, 9)) is None
+    assert len(caplog.records) == 2
+
+
+def test_idle_time_does_not_count():
+    node = Node()
+
+    assert not any(node.poll(at, LEADING, (8, 8)) for at in (0, 60))
+    assert node.poll(61, LEADING, (8, 9)) is None
+
+
+def test_constant_backlog_is_not_a_stall_while_commits_complete():
+    node = Node()
+
+    assert not any(node.poll(at, LEADING, (at // 9, 100)) for at in range(60))
+
+
+def test_election_does_not_restart_the_clock():
+    node = Node()
+    node.poll(0, following(reports_stalls=True))
+    node.poll(8, LEADERLESS)
+
+    assert node.poll(10, LEADING, (7, 9))
+
+
+def test_entries_that_a_new_leader_lacks_are_not_outstanding():
+    node = Node()
+    node.backlog.record(Message(APPEND_ENTRIES, (2, 7, 1, 7, 0), 0))
+    node.backlog.record(Message(APPEND_ENTRIES, (1, 8, 1, 7, 1), 5000))
+
+    assert not any(node.poll(at, LEADING) for at in (0, 60))
+
+
+@pytest.mark.parametrize(("voters", "expected"), [(3, Stall(10, 1, 5000)), (1, None)])
+def test_unpatched_leader_relies_on_its_messages_unless_it_is_the_only_voter(voters, expected):
+    node = Node()
+    view = ClusterView(ME, Probe(ME.name, VOTERS[:voters]))
+
+    assert [node.poll(at, view) for at in (0, 10)] == [None, expected]
+
+
+def test_follower_repeats_the_leaders_report_until_it_expires():
+    node = Node()
+    unanswered = ClusterView(ME, Probe(NAMES[1], VOTERS))
+
+    assert not any(node.poll(at, following(reports_stalls=True)) for at in (0, 60))
+    assert node.poll(61, following(reports_stalls=True, stall=Stall(10))) == Stall(10)
+    assert [node.poll(at, unanswered) for at in (63, 67)] == [Stall(10), None]
+
+
+@pytest.mark.parametrize(("local_lag", "other_lag", "is_stalled"), [(1, 1, True), (9, 1, False), (0, 0, False)])
+def test_follower_of_an_earlier_version_tells_a_stall_from_its_own_lag(local_lag, other_lag, is_stalled):
+    node = Node()
+    view = following(roles=RolesReport(lags=((100, local_lag), (101, 0), (102, other_lag))))
+
+    assert [bool(node.poll(at, view)) for at in (0, 10)] == [False, is_stalled]
