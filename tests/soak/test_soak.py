@@ -1,4 +1,4 @@
-"""A long run with every core busy and no fault: the leader does not change, and no voter is demoted."""
+"""A long run with every core busy and no fault: the leader does not change, no voter is demoted, and nothing stalls."""
 
 from __future__ import annotations
 
@@ -17,6 +17,8 @@ from clusters.loopback import Cluster
 from dbaccessor.modes import Mode
 from fault_run import client, verdict
 from fault_run.clients import Clients
+from scenarios import alerts_story
+from system import prometheus_server
 
 SECONDS = float(os.environ.get("HA_CONTROLLER_SOAK_SECONDS", "600"))
 # What every installation has unless it says otherwise is what must hold. Another value can be tried before it becomes
@@ -39,6 +41,18 @@ def busy_cores() -> Iterator[None]:
             process.wait()
 
 
+@contextlib.contextmanager
+def no_stall_alert(cluster: Cluster, folder: Path) -> Iterator[None]:
+    """Let Prometheus watch the cluster during the block, and check that the stall alert is never even pending."""
+    jobs = alerts_story.jobs(cluster, 3)
+    with prometheus_server.running(folder, cluster.address(9), jobs, alerts_story.quick_rules()) as prometheus:
+        cluster.wait(prometheus.is_ready, "Prometheus is ready")
+        yield
+        maxima = prometheus.query("max_over_time(ha_controller_db_commit_stall_seconds[1d])")
+        assert [series["value"][1] for series in maxima] == ["0"] * 3
+        assert not prometheus.query('max_over_time(ALERTS{alertname="HAControllerCommitsStalled"}[1d])')
+
+
 def service_nice() -> str:
     """Return the priority that the charm's service gives controllerd."""
     (line,) = (line for line in _SERVICE.read_text().splitlines() if line.startswith("Nice="))
@@ -52,13 +66,14 @@ def test_busy_cores_cause_no_leader_change_or_demotion(tmp_path: Path):
         if LATENCY_MS is not None:
             cluster.settings = {"network-latency-ms": int(LATENCY_MS)}
         cluster.before = ["nice", "-n", service_nice()]
+        cluster.metrics_port = 17667
         cluster.form(3)
         # Each hears of a new role in its own time.
         cluster.wait(
             lambda: all(list(cluster.roles(n).values()) == ["voter"] * 3 for n in range(3)), "all know the roles"
         )
         clients.start({str(n): cluster.address(n) for n in range(3)})
-        with busy_cores():
+        with no_stall_alert(cluster, tmp_path / "prometheus"), busy_cores():
             started = time.monotonic()
             leaders_before = cluster.status(0).get("leader-changes")
             while time.monotonic() - started < SECONDS:

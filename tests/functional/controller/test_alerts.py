@@ -15,10 +15,10 @@ STORY = Path(__file__).parents[2] / "support" / "scenarios" / "alerts_story.py"
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-@pytest.mark.needs("namespaces")
+@pytest.mark.needs("namespaces", "tc")
 def test_healthy_cluster_is_silent_and_each_alert_fires_for_its_fault(tmp_path: Path):
     prometheus_server.program("prometheus")
-    command = ["unshare", "--mount", sys.executable, str(STORY), str(tmp_path)]
+    command = ["unshare", "--mount", "--net", sys.executable, str(STORY), str(tmp_path)]
 
     done = subprocess.run(command, capture_output=True, text=True, timeout=580, check=False)
 

@@ -1,7 +1,9 @@
-"""Checks that each fault fires its alert. Needs a mount namespace: `unshare --mount python alerts_story.py FOLDER`."""
+"""Checks that each fault fires its alert. Run it with `unshare --mount --net python alerts_story.py FOLDER`."""
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import datetime
 import json
 import os
@@ -14,9 +16,11 @@ from typing import Any
 ROOT = Path(__file__).parents[3]
 sys.path[:0] = [str(ROOT / "lib"), str(ROOT / "src"), str(ROOT / "tests" / "support")]
 
+from clusters import offline  # noqa: E402
 from clusters.loopback import Cluster  # noqa: E402
 from monitoring import relations  # noqa: E402
 from samples.certificate_authority import NOW, TestAuthority  # noqa: E402
+from scenarios import slow_link  # noqa: E402
 from system import prometheus_server  # noqa: E402
 from system.prometheus_server import Prometheus  # noqa: E402
 
@@ -38,6 +42,7 @@ def quick_rules() -> dict[str, Any]:
     for group in rules["groups"]:
         for rule in group["rules"]:
             rule["for"] = f"{3 * int(rule['for'].removesuffix('m'))}s"
+            rule["expr"] = rule["expr"].replace("[2m]", "[6s]")
     return rules
 
 
@@ -65,6 +70,17 @@ def check_dashboard(prometheus: Prometheus) -> None:
             expression = target["expr"].replace("$__rate_interval", "10s")
             found = prometheus.query(expression)
             assert found or any(name in expression for name in ABSENT_AT_FIRST), expression
+
+
+async def stall_commits(cluster: Cluster, prometheus: Prometheus) -> None:
+    """Replicate a large transaction over a slow link until the alert fires. Leases expire too, so others may fire."""
+    with contextlib.closing(offline.database(cluster, range(4))) as database:
+        await database.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, content BLOB)")
+        slow_link.limit_rate(20)
+        insert = asyncio.create_task(database.execute(slow_link.INSERT_MIB, [40], deadline_seconds=120))
+        await asyncio.to_thread(cluster.wait, lambda: "HAControllerCommitsStalled" in prometheus.firing(), "the alert")
+        slow_link.limit_rate(10_000)
+        await insert
 
 
 def tell(cluster: Cluster, prometheus: Prometheus) -> None:
@@ -95,6 +111,9 @@ def tell(cluster: Cluster, prometheus: Prometheus) -> None:
     cluster.certify(1)
     fires()
 
+    asyncio.run(stall_commits(cluster, prometheus))
+    fires()
+
     cluster.kill(0, 1, 2)
     fires("HAControllerNoLeader")
     cluster.kill(3)
@@ -113,6 +132,7 @@ def tell(cluster: Cluster, prometheus: Prometheus) -> None:
 
 
 def main(folder: Path) -> None:
+    subprocess.run(["ip", "link", "set", "lo", "up", "mtu", "1500"], check=True)
     disk = folder / "disk"
     disk.mkdir()
     mount(disk, "size=3g")

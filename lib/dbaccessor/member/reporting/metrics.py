@@ -166,6 +166,7 @@ def _cluster_metrics(cluster: Cluster | None) -> Iterator[Metric]:
     margin = cluster.may_lose if cluster is not None and leader is not None else -1
     epoch = cluster.epoch.number if cluster is not None else 0
     dropped_count = len(cluster.dropped) if cluster is not None else 0
+    stalled_seconds = cluster.stall.seconds if cluster is not None and cluster.stall is not None else 0
     yield _enum_gauge("db_role", "1 for this node's current role.", "role", _ROLES, local_role)
     yield gauge("db_members", "Cluster members, by role.", role_counts, "role")
     yield gauge("db_members_answering", "Members that are responding to this controller.", responding_count)
@@ -178,6 +179,7 @@ def _cluster_metrics(cluster: Cluster | None) -> Iterator[Metric]:
     yield gauge(
         "db_quorum_margin", "Number of voters that can fail without losing the quorum, or -1 if it is lost.", margin
     )
+    yield gauge("db_commit_stall_seconds", "How long commits have been stalled, or 0 if they are not.", stalled_seconds)
     yield gauge("db_epoch", "Number of forced reconfigurations of the cluster.", epoch)
     yield gauge(
         "db_dropped", "Members dropped by a forced reconfiguration that the cluster has not yet refused.", dropped_count

@@ -33,6 +33,7 @@ HEALTHY: Series = {
     for name, value in {
         "info": 1,
         "db_has_leader": 1,
+        "db_commit_stall_seconds": 0,
         "db_leading": int(n == 0),
         "db_quorum_margin": 1,
         "db_members_answering": 3,
@@ -50,6 +51,7 @@ WITHOUT_QUORUM = {name: value for name, value in HEALTHY.items() if 'instance="1
     'ha_controller_db_members_answering{instance="1"}': 1,
 }
 
+STALL = [f'ha_controller_db_commit_stall_seconds{{instance="{n}"}}' for n in range(3)]
 BACKUP_DUE = [f'ha_controller_backup_due_timestamp_seconds{{instance="{n}"}}' for n in range(3)]
 OVERDUE = HEALTHY | dict.fromkeys(BACKUP_DUE, -2 * 3600)
 
@@ -78,6 +80,9 @@ def without(instance: int, series: Series) -> Series:
 SITUATIONS: dict[str, tuple[Series, set[str]]] = {
     "healthy": (HEALTHY, set()),
     "an election": (HEALTHY | {'ha_controller_db_has_leader{instance="1"}': "1 1 0 1+0x20"}, set()),
+    "stalled commits": (HEALTHY | dict.fromkeys(STALL, "10+60x20"), {"HAControllerCommitsStalled"}),
+    "repeated stalls": (HEALTHY | dict.fromkeys(STALL, "0+0x13 30 0 30"), {"HAControllerCommitsStalled"}),
+    "a short stall": (HEALTHY | dict.fromkeys(STALL, "0+0x14 15 0+0x5"), set()),
     "all down": ({}, {"HAControllerAllDown"}),
     "two of three down": (WITHOUT_QUORUM, {"HAControllerNoLeader"}),
     "a stand-by down": (
@@ -134,6 +139,7 @@ for version in ("1.18.0", "1.18.1", "1.18.2", "1.18.10"):
 # Each alert that relies on the leader also fires without the leader's metrics.
 for situation in (
     "healthy",
+    "stalled commits",
     "a stand-by down",
     "a cluster of two",
     "a model without a holder",
