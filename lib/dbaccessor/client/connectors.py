@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 
 from dbaccessor import errors, timing
@@ -25,7 +26,9 @@ from dbaccessor.network.tls import tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.hint_socket import Question
 from dbaccessor.state.identity import Epoch, controller_of, dqlite_id_of
+from dbaccessor.status import Stall
 from dbaccessor.support.text import spelling
+from dbaccessor.timing import STALL_REPORT_SECONDS
 
 _OWN_SECONDS = 0.2
 _OTHER_CLUSTER = "belongs to another cluster or epoch"
@@ -53,6 +56,8 @@ class Connector:
         self._conversations: dict[str, Conversation] = {}
         self._lingering: asyncio.Task[None] | None = None
         self._problems: dict[str, str] = {}
+        # The duration of the last reported stall, and the monotonic time at which that report expires.
+        self._stall_report = (0, 0.0)
         # This future resolves to the leader's Raft name as soon as a controller reports one.
         self._next_report: asyncio.Future[str]
 
@@ -212,12 +217,17 @@ class Connector:
             if answer.ailing and not objection:
                 self._problems[address] = f"{address}: {answer.ailing}"
             self._record(conversation, None if objection else answer)
+            if (answer.stall is not None or (answer.leading and answer.reports_stalls)) and not objection:
+                self._record_stall(answer.stall)
             if answer.leading and not objection:
                 self._notify(answer.name)
         except DialError as error:
             self._problems[address] = str(error)
             self._record(conversation, None)
         del self._tasks[address]
+
+    def _record_stall(self, stall: Stall | None) -> None:
+        self._stall_report = (0 if stall is None else stall.seconds, time.monotonic() + STALL_REPORT_SECONDS)
 
     def _notify(self, name: str) -> None:
         report, self._next_report = self._next_report, asyncio.get_running_loop().create_future()
@@ -236,6 +246,15 @@ class Connector:
     def report_lag_seconds(self) -> float:
         """Return how long `leader_name` may keep reporting a leader that has stopped responding."""
         return 0.0
+
+    @property
+    def stalled_seconds(self) -> int:
+        """Return how long commits have been stalled, or 0 if no stall is known. Any thread may call this.
+
+        This sends no request, because a slow call already keeps asking the members who the leader is.
+        """
+        seconds, expires_at = self._stall_report
+        return seconds if time.monotonic() < expires_at else 0
 
     @property
     def known_controllers(self) -> int:
@@ -273,11 +292,21 @@ class MemberConnector(Connector):
     _OWN_POLLS_PER_PAUSE = 5  # The local node may be the first to know the leader, and asking it is cheap.
 
     def __init__(
-        self, dialer: Dialer, local: Callable[[], LocalNode | None], terms: Callable[[], Terms | None] = lambda: None
+        self,
+        dialer: Dialer,
+        local: Callable[[], LocalNode | None],
+        terms: Callable[[], Terms | None] = lambda: None,
+        stall: Callable[[], Stall | None] = lambda: None,
     ) -> None:
         super().__init__(dialer)
         self._local = local
         self._terms = terms
+        self._stall = stall
+
+    @property
+    def stalled_seconds(self) -> int:
+        stall = self._stall()
+        return 0 if stall is None else stall.seconds
 
     @property
     def report_lag_seconds(self) -> float:

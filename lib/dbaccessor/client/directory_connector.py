@@ -58,6 +58,7 @@ class DirectoryConnector(FollowingConnector):
         answer = Answer(accepted=True, cluster_uuid=hint.cluster_uuid, epoch=hint.epoch, name=hint.leader, leading=True)
         if self._objection(answer) or not self._adopt_addresses(hint.addresses, hint.leader):
             return ""
+        self._record_stall(hint.stall)
         return hint.leader
 
     def _addresses_to_ask(self) -> Iterable[str]:

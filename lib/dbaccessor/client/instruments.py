@@ -11,6 +11,7 @@ import time
 from typing import Any
 
 from dbaccessor import errors
+from dbaccessor.client import stalls
 
 # The histogram's bucket bounds in seconds. A local read on the leader takes 0.1 ms, and a failing call runs until its
 # deadline.
@@ -75,9 +76,13 @@ class Namespace:
 
 
 class Request:
-    """Measures one request. Call `attempt` at the start of each attempt, and `answered` when a leader has responded."""
+    """Measures one request. Call `attempt` at the start of each attempt, and `answered` when a leader has responded.
 
-    def __init__(self, namespace: Namespace) -> None:
+    If the request times out while `connector` knows of stalled commits, the stall is added to its error.
+    """
+
+    def __init__(self, namespace: Namespace, connector: stalls.Source | None = None) -> None:
+        self._connector = connector
         self._namespace = namespace
         self._attempts = 0
         self._started = 0.0
@@ -110,6 +115,8 @@ class Request:
         else:
             namespace.errors[next(label for label, kinds in _ERRORS.items() if isinstance(error, kinds))] += 1
             namespace.failed.observe(seconds)
+            if self._connector is not None:
+                stalls.annotate(error, self._connector)
 
 
 def _duration(seconds: float) -> str:

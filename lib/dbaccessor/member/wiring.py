@@ -147,7 +147,12 @@ class Parts:
 
     def _create_databases(self, application: int) -> None:
         """Create the member's own client, and the parts that query the databases."""
-        self.connector = MemberConnector(self.dialer, local=lambda: self.node.local, terms=lambda: self.node.terms)
+        self.connector = MemberConnector(
+            self.dialer,
+            local=lambda: self.node.local,
+            terms=lambda: self.node.terms,
+            stall=lambda: self.proxy.facts.stall,
+        )
         self.leader_check = AsyncLeaderCheck(self.connector, self.metrics.confirmed)
         self.databases = Databases(
             connector=self.connector,

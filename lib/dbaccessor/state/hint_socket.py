@@ -16,6 +16,7 @@ import msgspec
 
 from dbaccessor.epoch import Epoch
 from dbaccessor.state import socket_codec, unix_sockets
+from dbaccessor.status import Stall
 
 FILE_NAME: Final = "hints.socket"
 _RECEIVE_BYTES: Final = 4096
@@ -44,13 +45,15 @@ Question = WhoLeads | HasDatabase | LeaderHasBuild
 class Hint(msgspec.Struct, frozen=True):
     """A positive answer to a question, valid for this epoch of this cluster.
 
-    The answer to `WhoLeads` also includes the leader's raft name, and the address of each responsive member by id.
+    The answer to `WhoLeads` also includes the leader's raft name, the address of each responsive member by id, and
+    any stall of the leader's commits.
     """
 
     cluster_uuid: str
     epoch: Epoch
     leader: str = ""
     addresses: dict[str, str] = {}
+    stall: Stall | None = None
 
 
 def decode_question(line: bytes) -> Question | None:

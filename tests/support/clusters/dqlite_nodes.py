@@ -75,6 +75,7 @@ class Cluster:
         self.ids: dict[int, int] = {}
         self.silent_nodes: set[str] = set()
         self.report_lag_seconds = 0
+        self.stalled_seconds = 0
         self.running: set[int] = set()
 
     def name(self, index: int) -> str:

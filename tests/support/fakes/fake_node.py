@@ -110,6 +110,7 @@ class FakeNode:
         self.own_name = ""
         self.silent_nodes: set[str] = set()
         self.report_lag_seconds = 0
+        self.stalled_seconds = 0
         self.others: dict[str, FakeNode] = {}
         self.script = script
         self.report: Callable[[], object] | None = None

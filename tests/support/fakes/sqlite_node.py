@@ -37,6 +37,7 @@ class SqliteNode:
         self.hangs = False
         self.silent_nodes: set[str] = set()
         self.report_lag_seconds = 0
+        self.stalled_seconds = 0
 
     async def to_leader(self, *, deadline: float) -> SqliteConnection:
         return SqliteConnection(self)

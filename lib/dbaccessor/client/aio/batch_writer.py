@@ -117,7 +117,7 @@ class GroupCommit:
             self._task = asyncio.create_task(self._work())
         deadline_timer = asyncio.get_running_loop().call_at(deadline, self._fail_at_deadline, request)
         try:
-            with Request(self._connections.measured) as measurement:
+            with Request(self._connections.measured, self._connections) as measurement:
                 measurement.attempt()
                 row = await request.outcome
                 measurement.answered()

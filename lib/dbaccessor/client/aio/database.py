@@ -118,7 +118,7 @@ class Database:
         - Refused if a statement failed.
         """
         deadline = self._writers.deadline(deadline_seconds)
-        with Request(self._measured) as request:
+        with Request(self._measured, self._connector) as request:
             try:
                 route = self._route(read_only, deadline)
                 work = ReplayableTransaction(route, replays=True, read_only=read_only)
@@ -188,7 +188,7 @@ class Database:
         checked before COMMIT, and Refused is raised if one points to a missing row.
         """
         deadline = self._writers.deadline(deadline_seconds)
-        with Request(self._measured) as request:
+        with Request(self._measured, self._connector) as request:
             return await self._run(fn, request, deadline, read_only, foreign_keys)
 
     async def _run(
@@ -218,7 +218,7 @@ class Database:
     async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> Result:
         """Run and commit one write statement. Calls that are waiting at the same time share a commit."""
         deadline = self._writers.deadline(deadline_seconds)
-        with Request(self._measured) as request:
+        with Request(self._measured, self._connector) as request:
             statement = statements.read(sql)
             if not statement.counts_rows or statement.called_counters:
                 return await self._run(lambda tx: tx.execute(sql, params), request, deadline)
@@ -301,7 +301,7 @@ class Database:
 
         spool = Spool(_STREAM_MEMORY_BYTES)
         try:
-            with Request(self._measured) as request:
+            with Request(self._measured, self._connector) as request:
                 columns = await retry.Retries(deadline, self._is_closed).run(self._readers.use, deadline, fetch)
             for part in spool.read():
                 for values in part:
@@ -338,7 +338,7 @@ class Database:
             request.attempt()
             return await self._readers.use(deadline, run_query)
 
-        with Request(self._measured) as request:
+        with Request(self._measured, self._connector) as request:
             query = Query(sql, params)
             try:
                 return await retry.Retries(deadline, self._is_closed).run(attempt)

@@ -121,6 +121,10 @@ class Pool:
         self.closed = False
         self.measured = instruments.Namespace()  # Metrics that are not exported. `Database.measure` replaces them.
 
+    @property
+    def stalled_seconds(self) -> int:
+        return self._connector.stalled_seconds
+
     def deadline(self, seconds: float) -> float:
         """Return the event loop's time `seconds` from now.
 

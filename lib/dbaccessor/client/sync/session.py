@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import Any, TypeVar, TypeVarTuple
 
 from dbaccessor import errors
-from dbaccessor.client import last_write
+from dbaccessor.client import last_write, stalls
 from dbaccessor.client.core.journal import Journal, Outcome
 from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
 from dbaccessor.client.sync.client import Client
@@ -124,8 +124,9 @@ class Session:
                 return step(*arguments)
             finally:
                 self._clean_up()
-        except BaseException:
+        except BaseException as error:
             self._clean_up()
+            stalls.annotate(error, self._client.connector)
             raise
 
     def _clean_up(self) -> None:

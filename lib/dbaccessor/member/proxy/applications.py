@@ -25,6 +25,7 @@ from dbaccessor.network.raft_terms import Terms, TermServer
 from dbaccessor.network.tls.grants import Grant
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.network.tls_stream import Stream
+from dbaccessor.status import Stall
 from dbaccessor.support import ticks
 
 # A client needs these to find the leader, send it statements, and confirm a read with the voters.
@@ -110,6 +111,9 @@ class Applications:
             running=own.running,
             leading=own.leading,
             address=own.address,
+            # The sizes may be those of another application's transaction.
+            stall=None if own.stall is None else Stall(own.stall.seconds),
+            reports_stalls=own.reports_stalls,
             # A client only follows a sighting that has a process token. The real tokens are reserved for members.
             sightings=tuple(Sighting(member, address, "listed") for member, address in self.addresses.items()),
         )

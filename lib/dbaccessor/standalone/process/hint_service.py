@@ -104,7 +104,9 @@ class Service:
         else:
             answer = await self._conversation_with(self._dialer.address_of(leader)).ask()
             is_confirmed = answer.leading and answer.name == leader and answer.epoch == identity.epoch
-        return Hint(identity.cluster_uuid, identity.epoch, leader, self._addresses(leader)) if is_confirmed else None
+        if not is_confirmed:
+            return None
+        return Hint(identity.cluster_uuid, identity.epoch, leader, self._addresses(leader), self._worker.view.stall)
 
     def _conversation_with(self, address: str) -> Conversation:
         if self._conversation is None or self._conversation.address != address:

@@ -388,6 +388,8 @@ def test_a_closed_database_is_not_ready():
 
 def test_not_ready_carries_the_reason_of_the_connector():
     class Nobody:
+        stalled_seconds = 0
+
         async def leader_name(self, *, deadline: float) -> str:
             return ""
 

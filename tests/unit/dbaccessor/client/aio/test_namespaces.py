@@ -23,6 +23,7 @@ class Leader:
     def __init__(self) -> None:
         self.opened: list[str] = []
         self.silent_nodes: set[str] = set()
+        self.stalled_seconds = 0
 
     async def to_leader(self, *, deadline: float) -> Any:
         async def prepare(name: str, *, writes: bool, deadline_seconds: float) -> None:
