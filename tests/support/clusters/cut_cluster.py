@@ -17,6 +17,8 @@ class CutCluster(Cluster):
 
     def __init__(self, root: Path, *, mode: Mode = Mode.CHARM, prefix: str = "10.88.0") -> None:
         super().__init__(root, tls=True, mode=mode)
+        # Additional environment variables, by controller.
+        self.variables: dict[int, dict[str, str]] = {}
         self._prefix = prefix
         self._hosted: dict[int, subprocess.Popen[str]] = {}
         self._topology = spaces.Topology()
@@ -37,7 +39,8 @@ class CutCluster(Cluster):
     def enter(self, n: int) -> list[str]:
         if n not in self._hosted:
             self._boot(n)
-        return ["nsenter", "--target", str(self._hosted[n].pid), "--net", "--"]
+        variables = [f"{name}={value}" for name, value in self.variables.get(n, {}).items()]
+        return ["nsenter", "--target", str(self._hosted[n].pid), "--net", "--", "env", *variables]
 
     def _boot(self, n: int) -> None:
         script = "ip link set lo up && echo up && exec sleep infinity"
@@ -56,6 +59,12 @@ class CutCluster(Cluster):
         others = frozenset(self._hosted) - {n}
         cut = Cut(others, frozenset({n}), one_way=True) if way == "in" else Cut(frozenset({n}), others, way == "out")
         asyncio.run(self._network.cut(cut))
+
+    def limit_uplink(self, n: int, mbit: int | None, queue_ms: int = 100) -> None:
+        """Limit the rate at which host n sends, or remove the limit."""
+        limit = f"tbf rate {mbit}mbit burst 20kb latency {queue_ms}ms"
+        change = f"add dev eth0 root {limit}" if mbit else "delete dev eth0 root"
+        subprocess.run([*self.enter(n), "tc", "qdisc", *change.split()], check=True)
 
     def heal(self) -> None:
         asyncio.run(self._network.heal(None))
