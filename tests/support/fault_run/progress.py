@@ -2,7 +2,9 @@
 
 Run it in new network and mount namespaces. Faults start and end independently, so one member can return after another
 has failed. After each step, a write must succeed within `_TIMEOUT_SECONDS` if a majority is healthy and connected. At
-the end, the clients' history is checked as in every fault run.
+the end, the clients' history is checked as in every fault run, and compared with the members' reported health.
+
+An optional last argument is the `lib` directory of a release, which member 0 then runs.
 """
 
 from __future__ import annotations
@@ -27,15 +29,22 @@ from clusters.rows import retry_transaction
 from controller.unit import unix_http
 from dbaccessor import errors
 from dbaccessor.modes import Mode
-from fault_run import client, verdict
+from fault_run import client, health_watch, verdict
 from fault_run.clients import OPS, WITH_DBAPI, Clients
 from fault_run.power_loss import Disks
+from injection import faulty_disk
 
 _TIMEOUT_SECONDS = 15
 _DISK_BYTES = 2 << 30
 # How long a state lasts: shorter than an election, long enough to replace a voter, or to find one that lags.
 _DWELL_SECONDS = (0.2, 0.5, 1, 1, 2, 5, 5, 12)
 _MEMBER_FAULTS = ("killed", "stopped", "paused", "disk fails", "disk hangs", "small packets only")
+# A leader with one of these faults may stay the leader, so they can stall the whole cluster.
+_SLOW_FAULTS = ("slow link", "packet loss", "slow disk")
+# Long enough for `health_verdict` to notice a stall that is not reported.
+_SLOW_DWELL_SECONDS = 28
+_LARGE_WRITE = """CREATE TABLE IF NOT EXISTS large (id INTEGER PRIMARY KEY, content BLOB);
+REPLACE INTO large VALUES (0, randomblob(12 << 20))"""
 _LINK_FAULTS = ("link cut", "link cut one way", "link delayed")
 
 
@@ -59,6 +68,9 @@ class Stage:
     def __init__(self, cluster, folder, count):
         self._cluster, self._folder, self._count = cluster, folder, count
         self._tables = itertools.count()
+        library = faulty_disk.compile_library(folder)
+        self._disks = [faulty_disk.FaultyDisk(library, folder / str(n)) for n in range(count)]
+        cluster.variables = {n: dict(disk.environment) for n, disk in enumerate(self._disks)}
 
     def inflict(self, fault):
         """Return a context manager during which the fault is active."""
@@ -73,6 +85,14 @@ class Stage:
                 return self._failing_disk(n)
             case "disk hangs":
                 return self._hanging_disk(n)
+            case "slow disk":
+                return self._slow_disk(n)
+            case "slow link":
+                return self._slow_link(n)
+            case "packet loss":
+                return self._dropping(
+                    n, "input priority 0; numgen random mod 10 == 0", "output priority 0; numgen random mod 10 == 0"
+                )
             case "small packets only":
                 return self._dropping(n, f"input priority 0; ip saddr {{ {members} }} ip length > 1400")
             case "link cut one way":
@@ -94,6 +114,28 @@ class Stage:
                 self._cluster.request(n, "POST", "/switchover")
 
         threading.Thread(target=ask, daemon=True).start()
+
+    def write_large_entry(self):
+        """Start a large transaction. It continues to be replicated after this client has given up."""
+
+        async def write():
+            with contextlib.closing(offline.database(self._cluster, range(self._count), "large")) as database:
+                await database.executescript(_LARGE_WRITE, deadline_seconds=3)
+
+        with contextlib.suppress(errors.DbAccessorError):
+            asyncio.run(write())
+
+    @contextlib.contextmanager
+    def _slow_link(self, n):
+        self._cluster.limit_uplink(n, 5)
+        yield
+        self._cluster.limit_uplink(n, None)
+
+    @contextlib.contextmanager
+    def _slow_disk(self, n):
+        self._disks[n].begin(faulty_disk.Fault("submit */open-*", delay_ms=25_000))
+        yield
+        self._disks[n].repair()
 
     @contextlib.contextmanager
     def _down(self, n, *, planned):
@@ -163,10 +205,18 @@ def lacks_voters(cluster, majority):
     return any(voters and 2 * len(voters & majority) <= len(voters) for voters in known)
 
 
+def has_slow_leader(cluster, members, faults):
+    """Return whether any of these members follows a leader that has one of the `_SLOW_FAULTS`."""
+    return any(Fault(name, (leader,)) in faults for leader in map(cluster.leader, members) for name in _SLOW_FAULTS)
+
+
 def choose_fault(rng, count, active, leader):
     """Return a fault that is not active. A member has one fault of its own at a time."""
     free = [n for n in range(count) if all(fault.members != (n,) for fault in active)]
     victim = leader if leader in free and rng.random() < 0.5 else rng.choice(free)
+    # Any other fault already degrades the health, which would hide an unreported stall.
+    if rng.random() < (0.1 if active else 0.5):
+        return Fault(rng.choice(_SLOW_FAULTS), (victim,))
     if rng.random() < 0.65:
         return Fault(rng.choice(_MEMBER_FAULTS), (victim,))
     link = rng.sample([victim, rng.choice([n for n in range(count) if n != victim])], 2)
@@ -177,6 +227,9 @@ def choose_fault(rng, count, active, leader):
 def inject_faults(cluster, stage, count, rng, seconds):
     """Inflict faults, and check progress after each step. Return the counts. All faults are over at the end."""
     active, counts, slowest, leader = {}, Counter(), 0.0, 0
+    with stage.inflict(Fault("slow link", (leader,))):  # A short run might otherwise have no stall at all.
+        stage.write_large_entry()
+        time.sleep(_SLOW_DWELL_SECONDS)
     end = time.monotonic() + seconds
     try:
         while time.monotonic() < end:
@@ -195,6 +248,9 @@ def inject_faults(cluster, stage, count, rng, seconds):
                 counts[fault.name] += 1
                 active[fault] = contextlib.ExitStack()
                 active[fault].enter_context(stage.inflict(fault))
+                if fault.name in _SLOW_FAULTS:
+                    stage.write_large_entry()
+                    time.sleep(_SLOW_DWELL_SECONDS)
             time.sleep(rng.choice(_DWELL_SECONDS))
             for n in range(count):
                 if not cluster.alive(n) and all(fault.members != (n,) for fault in active):
@@ -207,6 +263,8 @@ def inject_faults(cluster, stage, count, rng, seconds):
                 slowest = max(slowest, took)
                 leader = cluster.leader(min(majorities[0]))
                 leader = min(majorities[0]) if leader is None else leader
+            elif has_slow_leader(cluster, set().union(*majorities), active):
+                counts["slow leader"] += 1
             elif all(lacks_voters(cluster, majority) for majority in majorities):
                 counts["no majority of the voters"] += 1
             else:
@@ -218,20 +276,27 @@ def inject_faults(cluster, stage, count, rng, seconds):
     return {**counts, "slowest write": round(slowest, 1)}
 
 
-def main(folder, count, seed, seconds):
+def main(folder, count, seed, seconds, old_library=None):
     disks, everybody = Disks(folder, count, _DISK_BYTES), range(count)
     with CutCluster(folder, mode=Mode.CHARM) as cluster, Clients(folder / "history", seed) as clients:
+        # Expired leases also degrade the health, which would hide an unreported stall.
+        cluster.settings = {"lease-seconds": 60}
+        stage = Stage(cluster, folder, count)
+        if old_library:
+            cluster.variables[0]["PYTHONPATH"] = old_library
         cluster.form(count)
         addresses, certificates = {str(n): cluster.address(n) for n in everybody}, str(cluster.state_dir(0) / "tls")
         clients.start(addresses, WITH_DBAPI, certificates=certificates)
         clients.until_asking()
-        counts = inject_faults(cluster, Stage(cluster, folder, count), count, random.Random(seed), seconds)
 
         def is_healthy():
             cluster.start(*(n for n in everybody if not cluster.alive(n)))
             return all((cluster.status(n).get("cluster") or {}).get("health") == "healthy" for n in everybody)
 
-        cluster.wait(is_healthy, "the cluster is healthy again")
+        # Version 0.8.0 does not detect stalls.
+        with health_watch.recording(cluster, count, everybody[1:] if old_library else everybody, folder / "history"):
+            counts = inject_faults(cluster, stage, count, random.Random(seed), seconds)
+            cluster.wait(is_healthy, "the cluster is healthy again")
         assert cluster.epoch(0) == 1, "a reconfiguration was forced"
         clients.until_asking()
         clients.finish()
@@ -244,4 +309,4 @@ def main(folder, count, seed, seconds):
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3]), float(sys.argv[4]))
+    main(Path(sys.argv[1]), int(sys.argv[2]), int(sys.argv[3]), float(sys.argv[4]), *sys.argv[5:])

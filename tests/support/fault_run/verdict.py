@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from demo import history
-from fault_run import linearizable
+from fault_run import health_verdict, linearizable
 from fault_run.linearizable import NEVER, Op
 
 
@@ -85,6 +85,11 @@ def judge(events: Sequence[Mapping[str, Any]], balance: int) -> Verdict:
     for event in events:
         if event["event"] == "failover":
             counts["lost transactions"][event["what"]] += 1
+    samples = [event for event in events if event["event"] == "health"]
+    for sample in samples:
+        counts["statuses"]["stalled" if sample["stall"] else sample["health"] or "unknown"] += 1
+    write_times = [one.done for one in made if one.op in ("append", "write") and one.outcome == "acknowledged"]
+    write_times += [event["at"] for event in events if event["event"] == "beat"]
     last = next((e for e in reversed(events) if e["event"] == "last"), None)
     if last is None:
         return Verdict(("what was there at the end could not be read",), counts)
@@ -95,6 +100,7 @@ def judge(events: Sequence[Mapping[str, Any]], balance: int) -> Verdict:
         *registers(made, dict(last["registers"])),
         *bank(made, [money for _, money in last["bank"]], balance),
         *transfers(made, dict(last["transfers"])),
+        *health_verdict.problems(samples, write_times),
     ]
     return Verdict(tuple(problems), counts)
 

@@ -51,7 +51,7 @@ class FaultyDisk:
     """Controls the disk of processes that run with `environment`. Its own two files are next to `folder`."""
 
     def __init__(self, library: Path, folder: Path) -> None:
-        folder.mkdir()
+        folder.mkdir(exist_ok=True)
         self.environment = {"LD_PRELOAD": str(library), "FAULTY_DISK": str(folder)}
         self._trace = Path(f"{folder}.trace")
         self._trace.touch()
