@@ -108,6 +108,7 @@ class Monitor:
             retiring=self.departure.stopping or self.departure.leaving,
             roles=RolesReport(health.lagging, self.roles.pending, health.left_behind, health.lags, health.refusing),
             stall=self._stall_watch.stall if running else None,
+            local_stall=self._stall_watch.local_stall,
             reports_stalls=True,
             version=__version__,
             workers=self.workers(),

@@ -1,7 +1,9 @@
 """Detects that commits have stalled: the leader has uncommitted entries, but its commit index is not advancing.
 
-The leader measures this, and the other members repeat its report. A stall is only reported, never acted on, because a
-bad link cannot be told from a large transaction (docs/explanation/failover.md).
+The leader measures this, and the other members repeat its report. Without a report, they compare their own views.
+
+A stall is only reported, never acted on, because a bad link cannot be told from a large transaction
+(docs/explanation/failover.md).
 """
 
 from __future__ import annotations
@@ -32,42 +34,50 @@ class StallWatch:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.stall: Stall | None = None
+        # The stall as this node sees it. A follower also sees one if only its own link is slow.
+        self.local_stall: Stall | None = None
         self._clock = clock
+        self._had_leader_at = -math.inf
         self._commit_index = 0
-        # An election does not reset this, because one leader after another may fail to commit.
+        # A quick election does not reset this, because one leader after another may fail to commit.
         self._waiting_since = math.inf
         self._assessed_at = -math.inf
 
     def poll(self, view: ClusterView, backlog: Backlog, node_indexes: tuple[int, int] | None) -> None:
         """Update `stall`. `node_indexes` are the node's commit index and last index, if its library reports them."""
         now = self._clock()
-        local_stall = self._measure(view, backlog, node_indexes, now)
+        self.local_stall = self._measure(view, backlog, node_indexes, now)
+        answer = view.leader_answer
         if view.leading:
-            stall = local_stall
-        elif (answer := view.leader_answer) is None:
+            stall = self.local_stall
+        elif answer is not None and answer.reports_stalls:
+            stall = answer.stall
+        elif (shared_stall := _stall_of_followers(view)) is not None:
+            stall = shared_stall
+        elif answer is not None:
+            stall = self.local_stall if _is_awaited(view) else None
+        else:
             # Don't clear the stall immediately, because a bad link also delays the leader's responses.
             if self.stall is not None and now - self._assessed_at >= timing.STALL_REPORT_SECONDS:
                 log.warning("no longer reporting stalled commits, because no leader is responding")
                 self.stall = None
             return
-        elif answer.reports_stalls:
-            stall = answer.stall
-        else:
-            stall = local_stall if _is_awaited(view) else None
         self._assessed_at = now
         self._record(stall)
 
     def _measure(
         self, view: ClusterView, backlog: Backlog, node_indexes: tuple[int, int] | None, now: float
     ) -> Stall | None:
-        """Return the stall as this node sees it. A follower also sees one if only its own link is slow."""
+        """Update the timer, and return the new `local_stall`."""
+        if view.leader:
+            self._had_leader_at = now
         if view.leading and node_indexes is not None:
             commit_index, last_index = node_indexes
         elif view.leading and len(_voter_ids(view)) == 1:  # It may have no follower, so its messages may be outdated.
             commit_index, last_index = 0, 0
         else:
             commit_index, last_index = backlog.commit_index, backlog.last_index
-        if last_index <= commit_index:
+        if last_index <= commit_index or now - self._had_leader_at >= STALL_SECONDS:
             self._waiting_since = math.inf
         elif commit_index != self._commit_index or self._waiting_since == math.inf:
             self._waiting_since = now
@@ -86,6 +96,16 @@ class StallWatch:
             self.stall = stall
         else:  # Keep the description, because each change to the status line triggers a charm hook.
             self.stall = msgspec.structs.replace(self.stall, seconds=stall.seconds)
+
+
+def _stall_of_followers(view: ClusterView) -> Stall | None:
+    """Return a stall that so many of the leader's followers see that the other voters have no quorum, or None."""
+    voter_ids = _voter_ids(view)
+    answers = [view.running[i] for i in voter_ids if i in view.running]
+    stalls = [a.local_stall for a in answers if a.local_stall is not None and a.leader == view.leader]
+    if not view.leader or len(voter_ids) - len(stalls) >= quorum(len(voter_ids)):
+        return None
+    return min(stalls, key=lambda stall: stall.seconds, default=None)
 
 
 def _is_awaited(view: ClusterView) -> bool:

@@ -151,7 +151,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `can_shrink`, `all_can_shrink`: whether this node supports shrinking a database, and whether every member has
       reported that it does (`dbaccessor.client.aio.shrinking`).
     - `stall`: set while commits have stalled (`dbaccessor.member.stall_watch`). `reports_stalls` is false for an
-      earlier version, which never sets it.
+      earlier version, which never sets it. `local_stall` is this node's own, unconfirmed view.
     """
 
     accepted: bool
@@ -196,6 +196,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     backup: str = ""
     had_leader: bool = False
     stall: Stall | None = None
+    local_stall: Stall | None = None
     reports_stalls: bool = False
 
 

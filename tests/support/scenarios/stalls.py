@@ -96,6 +96,7 @@ def slow_leader(root, leader_library=None):
 
         assert isinstance(writer.exception(), errors.NotReady | errors.Indefinite)
         assert leader_library or has_facts(str(writer.exception()), "commits have stalled"), writer.exception()
+        cluster.wait(lambda: cluster.status(1)["workers"]["problem"], "the leases have expired")
         for n in reporting_members:
             done = offline.hactl("--state-dir", cluster.state_dir(n), "status")
             assert done.returncode == 3, done
@@ -110,6 +111,21 @@ def slow_leader(root, leader_library=None):
         for n in reporting_members:
             log = (root / f"{n}.log").read_text()
             assert has_facts(log, "commits have stalled for over") and has_facts(log, "no longer stalled"), log
+
+
+def leader_without_responses(root):
+    """The leader's Raft messages arrive, but its responses to the followers' polls do not."""
+    with three_hosts(root) as (cluster, pool):
+        insert = start_transfer(cluster, pool, 32, 10)
+        rule = "ip daddr != 10.88.0.1 tcp sport 17666 ip length > 500 drop"
+        on_host(cluster, 0, f"nft 'table ip polls {{ chain c {{ type filter hook output priority 0; {rule}; }}; }}'")
+
+        cluster.wait(lambda: all(stall_in(cluster.status(n)) for n in range(3)), "a stall is reported", 30)
+
+        assert not cluster.status(1)["cluster"]["members"][0]["answers"]
+        cluster.limit_uplink(0, None)
+        insert.result()
+        cluster.wait(lambda: not any(stall_in(cluster.status(n)) for n in range(3)), "the stall is over")
 
 
 def slow_follower(root, leader_library=None):

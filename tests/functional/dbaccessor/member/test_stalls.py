@@ -27,6 +27,10 @@ def test_members_report_a_stall_behind_the_leaders_slow_link(tmp_path, leader_li
     play("slow_leader", tmp_path, leader_library)
 
 
+def test_followers_report_a_stall_without_the_leaders_responses(tmp_path):
+    play("leader_without_responses", tmp_path)
+
+
 def test_single_slow_follower_is_not_a_stall(tmp_path, leader_library):
     play("slow_follower", tmp_path, leader_library)
 

@@ -68,6 +68,23 @@ def test_election_does_not_restart_the_clock():
     assert node.poll(10, LEADING, (7, 9))
 
 
+def test_time_without_a_quorum_does_not_count():
+    node = Node()
+    node.poll(0, LEADING, (7, 9))
+    node.poll(60, LEADERLESS)
+
+    assert node.poll(61, LEADING, (7, 9)) is None
+
+
+@pytest.mark.parametrize("other_stall", [Stall(11), None])
+def test_without_the_leaders_report_both_followers_must_see_the_stall(other_stall):
+    shared = {"accepted": True, "running": True, "cluster_uuid": ME.cluster_uuid, "epoch": ME.epoch, "leader": NAMES[1]}
+    answers = {"2": Answer(**shared, dqlite_id=102, local_stall=other_stall)}
+    view = ClusterView(ME, Probe(NAMES[1], VOTERS), answers, own=Answer(**shared, local_stall=Stall(30)))
+
+    assert Node().poll(0, view) == other_stall
+
+
 def test_entries_that_a_new_leader_lacks_are_not_outstanding():
     node = Node()
     node.backlog.record(Message(APPEND_ENTRIES, (2, 7, 1, 7, 0), 0))
