@@ -175,7 +175,7 @@ def test_charm_gets_a_database_and_replaces_its_credential(model: Client, termin
     model.wait_settled(180)
     until(lambda: model.exec("shop/0", ["ls", "/var/lib/shop/database/members"]).returncode == 0, 90, "the files")
 
-    assert "app-shop" in terminal.type(*commands(page, "List the databases"))
+    assert "app-shop" in terminal.type(*commands("manage-databases", "List the databases"))
 
     show, remove = commands(page, "What happens when")
     secret = terminal.type(show).split()[-1]

@@ -47,7 +47,7 @@ def test_returning_member_takes_the_rows_of_two_rolled_back_members(cluster: Clu
     # What only this member had can still become the data of all.
     (kept,) = (cluster.state_dir(last) / "aside").iterdir()
     assert cluster.terminate(last) == 0
-    command = block("explanation/epochs", "Rolled-back disks").replace("FOLDER", kept.name)
+    command = block("recover", "Roll back a disk").replace("OLD", f"DIR/aside/{kept.name}")
     done = hactl(*command.replace("DIR", str(cluster.state_dir(last))).split()[1:])
     assert done.returncode == 0, done.stdout + done.stderr
     cluster.start(*(n for n in range(3) if not cluster.alive(n)))
