@@ -46,9 +46,11 @@ def test_first_cluster(client: Client, tmp_path: Path):
     client.wait(lambda status: charm_run.has_voters(status, 3), 240, "three voters")
     assert "may lose 1 of 3 voters" in type_in_clone(hactl_status)
 
+    type_in_clone(*commands(PAGE, "Store a row"))
     kill, hactl_status = commands(PAGE, "Kill the leader")
     type_in_clone(kill)
     repeat(hactl_status, r"controller/[12] .*answers, leader")
+    assert "42" in type_in_clone(*commands(PAGE, "Kill the leader", 1)).split()
     repeat(hactl_status, "cluster healthy")
 
     *add_machines, machines = commands(PAGE, "Create machines")
