@@ -68,7 +68,9 @@ def _write_and_reload(
     if changed:
         is_notified = unix_http.reload(paths.STATE_DIR)
         daemon_state = "is reloading it" if is_notified else "is not running yet"
-        logger.info("wrote controller.conf generation %s; controllerd %s", new_conf.generation, daemon_state)
+        is_new_generation = facts.on_disk is None or facts.on_disk.generation != new_conf.generation
+        if is_new_generation:  # The advisory and status keys change too often to log.
+            logger.info("wrote controller.conf generation %s; controllerd %s", new_conf.generation, daemon_state)
     return changed
 
 

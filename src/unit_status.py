@@ -27,7 +27,7 @@ _STATUSES = {"active": ops.ActiveStatus, "waiting": ops.WaitingStatus, "blocked"
 def of_node(status: Status | None, *notes: str | None) -> ops.StatusBase:
     """Return the unit status that corresponds to the node's status. `notes` are appended if the node is healthy."""
     if status is None:
-        return ops.WaitingStatus("controllerd does not answer yet")
+        return ops.WaitingStatus("controllerd is not responding yet")
     node_status = _to_juju_status(status, status.headline.controller if status.headline is not None else None)
     if not isinstance(node_status, ops.ActiveStatus):
         return node_status

@@ -46,7 +46,7 @@ def check_out(files: Files, patches: Path, repository: Path) -> None:
 def export(files: Files, patches: Path, repository: Path) -> None:
     """Replace the patches with the commits after the tag `pinned`. Writes nothing unless they apply to `files`."""
     if not (repository / ".git").exists():
-        raise BuildError(f"{repository} is no repository: make it with `scripts/patches checkout`")
+        raise BuildError(f"{repository} is not a git repository: create it with `scripts/patches checkout`")
     if not _git(repository, "branch", "--show-current"):
         raise BuildError(
             f"{repository} is on no branch, so patches would be lost: finish the rebase, or switch to main"
@@ -96,7 +96,7 @@ def _git(repository: Path, *arguments: str) -> bytes:
     environment = {"PATH": os.environ["PATH"], "GIT_CONFIG_NOSYSTEM": "1"}
     result = subprocess.run(["git", *arguments], cwd=repository, env=environment, capture_output=True, check=False)
     if result.returncode:
-        raise BuildError(f"git has failed in {repository}: {result.stderr.decode(errors='replace').strip()}")
+        raise BuildError(f"git failed in {repository}: {result.stderr.decode(errors='replace').strip()}")
     return result.stdout
 
 

@@ -69,7 +69,7 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
                         workload.stop_count()
                     report.add(ops.WaitingStatus(f"restart pending: {drain_reason}"))
                     return False
-                logger.info("restarting after a refresh: %s", reason)
+                logger.info("restarting to apply new code or options: %s", reason)
                 return True
             case restarts.Pause(after):
                 workload.stop_count()

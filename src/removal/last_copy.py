@@ -90,7 +90,7 @@ def holding(view: View) -> ops.StatusBase:
         start_command = f"juju exec --machine {view.held_on} -- sudo rm {paths.STATE_DIR / hold.FILE_NAME}"
         reason = f"stopped on purpose: {start_command}"
     elif view.node is None:
-        reason = "controllerd does not answer: see `journalctl -u ha-controller`"
+        reason = "controllerd is not responding: see `journalctl -u ha-controller`"
     elif not view.members:
         reason = "the cluster has no leader: start the other units' machines"
     elif has_successor(view):

@@ -72,7 +72,7 @@ FAULTS = {
     "frozen": Fault(
         lambda client: signal(client, "STOP"),
         lambda client: signal(client, "CONT"),
-        "waiting: controllerd does not answer yet",
+        "waiting: controllerd is not responding yet",
         "waiting: see the units' status: the leader unit has no report from its own controllerd yet",
     ),
     "cut off": Fault(

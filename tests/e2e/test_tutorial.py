@@ -49,7 +49,7 @@ def test_first_cluster(client: Client, tmp_path: Path):
     type_in_clone(*commands(PAGE, "Store a row"))
     kill, hactl_status = commands(PAGE, "Kill the leader")
     type_in_clone(kill)
-    repeat(hactl_status, r"controller/[12] .*answers, leader")
+    repeat(hactl_status, r"controller/[12] .*online, leader")
     assert "42" in type_in_clone(*commands(PAGE, "Kill the leader", 1)).split()
     repeat(hactl_status, "cluster healthy")
 

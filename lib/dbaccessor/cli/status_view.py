@@ -166,10 +166,10 @@ def _members(members: Iterable[Member], verbose: bool, words: Words) -> Iterator
 
 def _member_state(member: Member) -> str:
     # A problem is only reported if the member's process responds.
-    absent = _ABSENT.get(member.absence, "node stopped" if member.problem else "does not answer")
-    words = ["answers" if member.answers else absent]
+    absent = _ABSENT.get(member.absence, "node stopped" if member.problem else "not responding")
+    words = ["online" if member.answers else absent]
     words += ["leader"] if member.leader else []
-    words += ["here"] if member.here else []
+    words += ["local"] if member.here else []
     words += [member.problem] if member.problem else []
     return ", ".join(words)
 

@@ -32,6 +32,7 @@ from dbaccessor.timing import STALL_REPORT_SECONDS
 
 _OWN_SECONDS = 0.2
 _OTHER_CLUSTER = "belongs to another cluster or epoch"
+_NOT_ASKED = "the timeout expired before any member could be asked; this process may be short of CPU time"
 # The pause between polling rounds. It grows, because an election that is already slow may take much longer.
 _PAUSE_SECONDS = 0.02
 _PAUSE_GROWTH = 1.05
@@ -119,6 +120,8 @@ class Connector:
 
     def _explain(self, problems: str) -> str:
         """Return why the search found no leader. `problems` describes what went wrong at each address."""
+        if problems == _NOT_ASKED:
+            return problems
         if responding := ", ".join(sorted(address for address, problem in self._problems.items() if not problem)):
             summary = f"no member is the leader, so the cluster may have no quorum; responding: {responding}"
         else:
@@ -162,7 +165,7 @@ class Connector:
             if linger_task is not None:
                 linger_task.cancel()
             self._next_report = loop.create_future()
-            self._problems = {"": "no addresses are known"}
+            self._problems = {"": _NOT_ASKED}
             self._tasks = {"": loop.create_task(self._keep_asking())}
         may_linger = self._dialer.keyring is not None
         try:
@@ -202,6 +205,8 @@ class Connector:
                 for address in self._addresses_to_ask():
                     if address not in self._tasks:
                         self._tasks[address] = loop.create_task(self._ask(address))
+                if self._tasks.keys() == self._problems.keys() == {""}:
+                    self._problems[""] = "no addresses are known"
                 due = loop.time() + pause
                 pause = min(_PAUSE_GROWTH * pause, _MAX_PAUSE_SECONDS)
             await asyncio.sleep(pause / self._OWN_POLLS_PER_PAUSE)

@@ -253,7 +253,9 @@ def _read(sql: str) -> Statement:
         raise errors.Refused(f"a statement must begin with a keyword such as SELECT, not {tokens[0].text}")
     verb = _verb(words)
     if verb not in _KINDS:
-        raise errors.Refused(f"{verb} is not a statement that can be sent")
+        space = next((character for character in verb if character.isspace()), None)
+        hint = f": replace the non-ASCII space (U+{ord(space):04X}) with an ordinary one" if space else ""
+        raise errors.Refused(f"{verb} is not a statement that can be sent{hint}")
     kind = _KINDS[verb]
     if verb == "PRAGMA":
         kind = _check_pragma(tokens)

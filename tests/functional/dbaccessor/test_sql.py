@@ -82,7 +82,7 @@ def test_sql_shell_reads_and_writes_only_when_allowed(cluster):
     assert json_output(ask("--format", "json", ".namespaces"))["rows"][0] == ["controller"]
     assert "controller_node" in ask(".tables").stdout
     assert "CREATE TABLE controller_node" in ask(".ddl controller_node").stdout
-    assert "answers, leader, here" in ask(".cluster").stdout
+    assert "online, leader, local" in ask(".cluster").stdout
     unknown = ask("--namespace", "tt", "SELECT 1")
     assert (unknown.returncode, "there is no database tt" in unknown.stderr) == (1, True)
     here = ("--namespace", "t", "--unlisted")

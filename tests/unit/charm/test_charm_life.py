@@ -206,7 +206,7 @@ def test_hook_posts_shown_even_to_a_frozen_controllerd(machine: Machine, monkeyp
                 with frozen.accept()[0] as connection:
                     requests.append(connection.makefile("rb").read())
 
-    assert out.unit_status == ops.WaitingStatus("controllerd does not answer yet")
+    assert out.unit_status == ops.WaitingStatus("controllerd is not responding yet")
     assert requests[-1].startswith(b"POST /shown ")
     assert requests[-1].endswith(b"{}")
 

@@ -31,7 +31,7 @@ LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quoru
 @pytest.mark.parametrize(
     ("status", "shown"),
     [
-        (None, ops.WaitingStatus("controllerd does not answer yet")),
+        (None, ops.WaitingStatus("controllerd is not responding yet")),
         (said(LEADER), ops.ActiveStatus(LEADER.text)),
         (said(BLOCKED), ops.BlockedStatus(BLOCKED.text)),
         (

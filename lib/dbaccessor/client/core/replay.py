@@ -398,4 +398,4 @@ def _lost_again_error(cause: errors.DbAccessorError, obstacle: str, code: int = 
 
 def _loss(cause: errors.DbAccessorError, obstacle: str) -> str:
     reason = str(cause).removeprefix("nothing was committed: ")
-    return f"nothing was stored because its connection was lost ({reason}), and it cannot be replayed: {obstacle}"
+    return f"its connection was lost ({reason}), and it cannot be replayed: {obstacle}"

@@ -191,7 +191,7 @@ def test_a_query_does_not_hide_a_failed_commit_without_autocommit(connect, other
     lose(MARK, arrives=False)
 
     for _ in range(2):
-        with pytest.raises(dbapi.Unavailable, match="nothing was stored"):
+        with pytest.raises(dbapi.Unavailable, match="nothing was committed"):
             db.commit()
         assert count(db) == 0
 

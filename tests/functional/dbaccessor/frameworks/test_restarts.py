@@ -80,7 +80,7 @@ def check_kills(shop, count):
     for errors in filter(None, rounds):
         assert len(errors) == 1, errors
         assert errors[0].startswith("OperationalError")
-        assert "retry the transaction: nothing was stored" in errors[0]
+        assert "retry the transaction: its connection was lost" in errors[0]
 
 
 @library_version.returning

@@ -20,7 +20,7 @@ from dbaccessor.state import status_socket
 from injection import freezing
 from programs import busy_writer
 
-LOST = "retry the transaction: nothing was stored"
+LOST = "retry the transaction: its connection was lost"
 
 
 @pytest.fixture(scope="module")

@@ -93,7 +93,7 @@ def test_a_staying_unit_counts_under_its_published_controller_id():
     ("seen", "level", "facts"),
     [
         (view("34", node("0")), "waiting", [f"{APP}/3, {APP}/4", "join", "add another unit"]),
-        (view("3", None), "blocked", ["controllerd", "not answer", "journalctl -u ha-controller"]),
+        (view("3", None), "blocked", ["controllerd", "not responding", "journalctl -u ha-controller"]),
         (view("3", node("0", leader=None)), "blocked", ["no leader", "start", "other units"]),
         (dataclasses.replace(view("3", None), held_on="12"), "blocked", ["on purpose", "juju exec --machine 12"]),
         (dataclasses.replace(view("3", None), goal=None), "waiting", ["Juju", "which units are staying"]),

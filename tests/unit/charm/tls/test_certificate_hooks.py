@@ -229,7 +229,7 @@ def test_a_member_does_not_wait_for_the_machine_of_a_new_unit(machine: Machine):
 
     out = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
 
-    assert out.unit_status.message == "controllerd does not answer yet"
+    assert out.unit_status.message == "controllerd is not responding yet"
 
 
 def test_certificate_published_for_another_key_is_not_used(machine: Machine):

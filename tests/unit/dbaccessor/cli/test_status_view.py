@@ -82,9 +82,9 @@ def test_healthy_status_starts_with_may_lose_and_hides_ids():
         "cluster healthy, HA: may lose 1 of 3 voters",
         "",
         "CONTROLLER  ROLE   ADDRESS          STATE",
-        "0           voter  10.6.6.10:17666  answers, leader, here",
-        "1           voter  10.6.6.11:17666  answers",
-        "2           voter  10.6.6.12:17666  answers",
+        "0           voter  10.6.6.10:17666  online, leader, local",
+        "1           voter  10.6.6.11:17666  online",
+        "2           voter  10.6.6.12:17666  online",
         "",
         "controller 0 has been serving for 5 min; ha-controller 0.1.0, Dqlite 1.18.7",
     ]
@@ -95,7 +95,7 @@ def test_verbose_adds_the_ids_of_the_cluster_its_epoch_and_its_nodes():
 
     assert "cluster 8d0e, epoch 1 (9f)" in shown
     assert "configuration generation 4" in shown
-    assert "10.6.6.12:17666  1002       answers" in shown
+    assert "10.6.6.12:17666  1002       online" in shown
 
 
 def test_messages_name_a_member_as_its_controller_unless_verbose():
@@ -127,7 +127,7 @@ def test_silent_member_and_remedy_precede_the_member_table():
         "  to do: revive it",
         "",
     ]
-    assert "10.6.6.11:17666  does not answer" in text(cluster=silent)
+    assert "10.6.6.11:17666  not responding" in text(cluster=silent)
 
 
 def test_lost_quorum_is_shown_once_with_its_remedy():
@@ -285,7 +285,7 @@ def test_members_show_unit_zone_version_and_lag_as_far_as_they_are_known():
     lines = [line.plain.split() for line in status_view.lines(parsed(cluster=cluster(members=members)), NOW)]
 
     assert ["CONTROLLER", "UNIT", "ROLE", "ADDRESS", "ZONE", "VERSION", "LAG", "STATE"] in lines
-    assert ["0", "controller/4", "voter", "10.6.6.10:17666", "a", "0.3.0", "12", "answers,", "leader,", "here"] in lines
+    assert ["0", "controller/4", "voter", "10.6.6.10:17666", "a", "0.3.0", "12", "online,", "leader,", "local"] in lines
     assert ["1", "-", "voter", "10.6.6.11:17666", "-", "-", "-", "restarting"] in lines
 
 

@@ -141,6 +141,23 @@ def test_failed_search_raises_not_ready_with_the_dial_error(monkeypatch: pytest.
     jumping_loop.run(play())
 
 
+def test_search_without_addresses_says_so():
+    async def play() -> None:
+        with pytest.raises(errors.NotReady, match="no addresses are known"):
+            await OutsideConnector(dict).to_leader(deadline=soon(0.1))
+
+    jumping_loop.run(play())
+
+
+def test_search_that_times_out_before_asking_does_not_blame_the_cluster(monkeypatch: pytest.MonkeyPatch):
+    async def play() -> None:
+        with pytest.raises(errors.NotReady, match="reached: the timeout expired before any member"):
+            await OutsideConnector(lambda: {"0": "127.0.0.1"}).to_leader(deadline=soon(0.1))
+
+    monkeypatch.setattr(OutsideConnector, "_ask_own", lambda _: asyncio.sleep(1, ""))
+    jumping_loop.run(play())
+
+
 def test_error_in_the_address_callback_is_raised_immediately():
     async def play() -> None:
         with pytest.raises(ZeroDivisionError):
