@@ -106,7 +106,10 @@ class OnLocaljuju:
         for name, unit in self.units().items():
             if unit.status == "error" or (unit.status == "blocked" and _SERVICE in unit.message):
                 return f"{name}: {unit.message}"
-            if "controllerd is not responding" in unit.message and int(self._property(name, "NRestarts")) > _MAX_RESTARTS:
+            if (
+                "controllerd is not responding" in unit.message
+                and int(self._property(name, "NRestarts")) > _MAX_RESTARTS
+            ):
                 return f"controllerd on {name} exits every time it starts"
         return None
 

@@ -17,6 +17,7 @@ from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
 from dbaccessor.dqlite.protocol import base_connection, pipeline
 from dbaccessor.dqlite.protocol.connection import Connection
+from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.network.raft_terms import TermReport
 from dbaccessor.sql import counters, marks
 
@@ -124,7 +125,7 @@ class FakeNode:
 
     @property
     def statements(self) -> list[str]:
-        return [asked.text for asked in self.asked if asked.type in (8, 9)]
+        return [asked.text for asked in self.asked if asked.type in (RequestType.EXEC_SQL, RequestType.QUERY_SQL)]
 
     async def connect(self, deadline_seconds: float = 5) -> Connection:
         near, far = socket.socketpair()

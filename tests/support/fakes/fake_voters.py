@@ -10,6 +10,7 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
+from dbaccessor.dqlite.protocol.wire import RequestType
 from fakes import fake_node
 from fakes.fake_node import FakeNode, Request, leader, members
 
@@ -46,7 +47,7 @@ def hold(play: Play, voters: int = 3, extra: tuple[tuple[int, str, int], ...] = 
 
 def cluster_of(node: FakeNode, rest: list[FakeNode], extra: tuple[tuple[int, str, int], ...] = ()) -> fake_node.Script:
     told = members((7, node.name, VOTER), *((i, other.name, VOTER) for i, other in enumerate(rest, 1)), *extra)
-    return lambda asked: told if asked.type == 16 else fake_node.healthy_leader(asked)
+    return lambda asked: told if asked.type == RequestType.CLUSTER else fake_node.healthy_leader(asked)
 
 
 def reporting_leader(dqlite_id: int, name: str) -> fake_node.Script:

@@ -120,7 +120,7 @@ def test_a_database_counts_its_transactions_reads_retries_and_connections():
             nonlocal deposed
             if asked.text == "BEGIN IMMEDIATE" and deposed:
                 deposed -= 1
-                return failure(10250, "not leader")
+                return failure(errors.NOT_LEADER, "not leader")
             return healthy_leader(asked)
 
         async with FakeNode(script) as node:

@@ -34,8 +34,8 @@ KEYED = Batch(
     " WHERE true ON CONFLICT (name) DO UPDATE SET holder = excluded.holder",
     ask="SELECT j.key, l.holder FROM json_each(?) AS j JOIN lease AS l ON l.name = j.value->>0",
 )
-BUSY = errors.NotReady("busy", code=5)
-LOST = errors.Indefinite("leadership lost", code=10506)
+BUSY = errors.NotReady("busy", code=errors.BUSY)
+LOST = errors.Indefinite("leadership lost", code=errors.LEADERSHIP_LOST)
 
 
 def hold(

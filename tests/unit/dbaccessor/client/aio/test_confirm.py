@@ -10,6 +10,7 @@ from dbaccessor import errors
 from dbaccessor.client.aio import voter_poll
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
+from dbaccessor.dqlite.protocol.wire import RequestType
 from demo import pace
 from fakes.fake_node import END, SILENCE, FakeNode, failure, leader, result, rows
 from fakes.fake_voters import (
@@ -62,11 +63,11 @@ def test_read_is_retried_if_the_leader_stepped_down_meanwhile():
     """A deposed leader still answers one statement, unless a request checks that its database is open."""
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        for said in (failure(12), failure(10250, "not leader")):
+        for said in (failure(errors.NOT_FOUND), failure(errors.NOT_LEADER, "not leader")):
             told = cluster_of(node, rest)
             left = [said]
-            node.script = lambda asked, told=told, left=left: (
-                left.pop() if asked.type == 8 and not asked.text and left else told(asked)
+            node.script = lambda request, told=told, left=left: (
+                left.pop() if request.type == RequestType.EXEC_SQL and not request.text and left else told(request)
             )
             del node.asked[:]
             await database.read("SELECT n FROM t")
@@ -77,7 +78,7 @@ def test_read_is_retried_if_the_leader_stepped_down_meanwhile():
 
 def test_frozen_voter_does_not_delay_reads_while_another_answers():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        rest[0].script = lambda asked: SILENCE
+        rest[0].script = lambda request: SILENCE
         started = asyncio.get_running_loop().time()
         for _ in range(20):
             await database.read("SELECT n FROM t")
@@ -89,7 +90,7 @@ def test_frozen_voter_does_not_delay_reads_while_another_answers():
 @pytest.mark.parametrize("answer", [leader(0, ""), leader(1, "controller-1-1"), END, SILENCE])
 def test_other_voters_are_asked_if_the_first_does_not_confirm(answer: object):
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
-        rest[0].script = lambda asked: answer
+        rest[0].script = lambda request: answer
         assert (await database.read("SELECT n FROM t", deadline_seconds=1)).rows == ((1,),)
         assert rest[0].asked
         assert rest[1].asked
@@ -218,7 +219,7 @@ def test_a_write_is_confirmed_before_its_commit(sql: str, answer: bytes):
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         told = node.script
-        node.script = lambda asked: answer if asked.text == sql else told(asked)
+        node.script = lambda request: answer if request.text == sql else told(request)
         deposed(rest)
         with unconfirmed():
             await database.run(lambda transaction: transaction.execute(sql), deadline_seconds=0.1)
@@ -260,7 +261,7 @@ def test_read_only_transaction_is_retried_after_an_unanswered_commit():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         told = node.script
         left = [END]
-        node.script = lambda asked: left.pop() if asked.text == "COMMIT" and left else told(asked)
+        node.script = lambda request: left.pop() if request.text == "COMMIT" and left else told(request)
         await database.run(lambda transaction: transaction.query("SELECT n FROM t"), read_only=True)
         assert node.statements == ["BEGIN", "SELECT n FROM t", "COMMIT"] * 2
 
@@ -287,7 +288,9 @@ def test_exception_after_an_unconfirmed_read_becomes_not_ready():
 def test_constraint_failure_on_a_deposed_leader_raises_not_ready():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         told = node.script
-        node.script = lambda asked: failure(19, "UNIQUE failed") if asked.text == INSERT else told(asked)
+        node.script = lambda request: (
+            failure(errors.CONSTRAINT, "UNIQUE failed") if request.text == INSERT else told(request)
+        )
         deposed(rest)
         with unconfirmed():
             await database.run(lambda transaction: transaction.execute(INSERT), deadline_seconds=0.1)
@@ -298,7 +301,9 @@ def test_constraint_failure_on_a_deposed_leader_raises_not_ready():
 def test_read_refused_by_a_deposed_leader_raises_not_ready():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         told = node.script
-        node.script = lambda asked: failure(1, "no such table") if asked.text == "SELECT n FROM t" else told(asked)
+        node.script = lambda request: (
+            failure(errors.ERROR, "no such table") if request.text == "SELECT n FROM t" else told(request)
+        )
         with pytest.raises(errors.Refused, match="no such table"):
             await database.read("SELECT n FROM t")
         deposed(rest)
@@ -322,7 +327,7 @@ def test_confirmed_read_joins_rows_of_several_parts():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         told = node.script
         many = rows(1, 2, done=False) + rows(3)
-        node.script = lambda asked: many if asked.text == "SELECT n FROM t" else told(asked)
+        node.script = lambda request: many if request.text == "SELECT n FROM t" else told(request)
         assert (await database.read("SELECT n FROM t")).rows == ((1,), (2,), (3,))
 
     hold(play)

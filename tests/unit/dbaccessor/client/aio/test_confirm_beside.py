@@ -15,6 +15,7 @@ from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.voter_poll import Round
 from dbaccessor.dqlite.protocol.connection import Connection, Member, Query, Role
 from dbaccessor.dqlite.protocol.results import Rows
+from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.network.raft_terms import TermReport
 from fakes import fake_voters
 from fakes.fake_node import END, SILENCE, FakeNode, FakeTerms, failure, members, rows
@@ -47,7 +48,7 @@ def answering(node: FakeNode, rest: list[FakeNode], **answers: object) -> None:
     told = cluster_of(node, rest)
     of = {(9, SQL): "query", (16, ""): "members"}
     left = dict(answers)
-    node.script = lambda asked: left.pop(of.get((asked.type, asked.text), ""), None) or told(asked)
+    node.script = lambda request: left.pop(of.get((request.type, request.text), ""), None) or told(request)
 
 
 def naming_these(node: FakeNode, voters: list[FakeNode], others: list[FakeNode] = []) -> bytes:  # noqa: B006
@@ -221,9 +222,9 @@ def test_voters_added_during_a_read_raise_the_needed_confirmations():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         three, five = naming_these(node, rest[:2], rest[2:]), naming_these(node, rest)
         told = node.script
-        node.script = lambda asked: three if asked.type == 16 else told(asked)
+        node.script = lambda request: three if request.type == RequestType.CLUSTER else told(request)
         await met(database)
-        node.script = lambda asked: five if asked.type == 16 else told(asked)
+        node.script = lambda request: five if request.type == RequestType.CLUSTER else told(request)
         denying(rest[1:])
         with unconfirmed():
             await database.read(SQL, deadline_seconds=0.1)
@@ -237,9 +238,9 @@ def test_report_of_a_former_voter_does_not_count():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         before, after = naming_these(node, rest[:2], rest[2:]), naming_these(node, rest[2:], rest[:2])
         told = node.script
-        node.script = lambda asked: before if asked.type == 16 else told(asked)
+        node.script = lambda request: before if request.type == RequestType.CLUSTER else told(request)
         await met(database)
-        node.script = lambda asked: after if asked.type == 16 else told(asked)
+        node.script = lambda request: after if request.type == RequestType.CLUSTER else told(request)
         denying(rest[2:])
         with unconfirmed():
             await database.read(SQL, deadline_seconds=0.1)
@@ -253,7 +254,7 @@ def test_a_leader_that_leaves_the_voters_needs_a_majority_without_itself(count: 
         await met(database)
         gone = members((7, node.name, SPARE), *((i, n.name, VOTER) for i, n in enumerate(rest[:count], 1)))
         told = node.script
-        node.script = lambda asked: gone if asked.type == 16 else told(asked)
+        node.script = lambda request: gone if request.type == RequestType.CLUSTER else told(request)
         denying(rest)
         rest[1].script = reporting_leader(7, node.name)
         telling([rest[0], rest[2]], TermReport(2))
@@ -263,7 +264,9 @@ def test_a_leader_that_leaves_the_voters_needs_a_majority_without_itself(count: 
     hold(play, 4)
 
 
-@pytest.mark.parametrize("stepped_down", [failure(12, "no database opened"), failure(10250, "not leader")])
+@pytest.mark.parametrize(
+    "stepped_down", [failure(errors.NOT_FOUND, "no database opened"), failure(errors.NOT_LEADER, "not leader")]
+)
 def test_members_from_a_deposed_leader_are_ignored_and_read_is_retried(stepped_down: bytes):
     """The members may come from a newer leader's log, in which the confirming voters are a majority."""
 
@@ -278,7 +281,7 @@ def test_members_from_a_deposed_leader_are_ignored_and_read_is_retried(stepped_d
     hold(play, 4)
 
 
-@pytest.mark.parametrize("first", [failure(1, "unrecognized cluster format"), rows(5)])
+@pytest.mark.parametrize("first", [failure(errors.ERROR, "unrecognized cluster format"), rows(5)])
 def test_connection_is_closed_if_the_node_returns_no_members(first: bytes):
     """The node's next response would be taken for the answer to another request."""
 
@@ -310,7 +313,7 @@ def test_read_is_not_confirmed_concurrently_if_only_two_voters_remain():
         await met(database)
         two = naming_these(node, rest[:1], rest[1:])
         told = node.script
-        node.script = lambda asked: two if asked.type == 16 else told(asked)
+        node.script = lambda request: two if request.type == RequestType.CLUSTER else told(request)
         denying(rest)
         with unconfirmed():
             await database.read(SQL, deadline_seconds=0.1)
@@ -395,7 +398,7 @@ def test_link_to_a_former_voter_is_closed():
         connections = {name: voter._connection for name, voter in database._leader_check._term_servers.items()}
         fewer = naming_these(node, rest[1:], rest[:1])
         told = node.script
-        node.script = lambda asked: fewer if asked.type == 16 else told(asked)
+        node.script = lambda request: fewer if request.type == RequestType.CLUSTER else told(request)
         for _ in range(2):
             await database.read(SQL)
         gone = connections[rest[0].name]
@@ -428,7 +431,7 @@ def test_voter_without_terms_is_not_dialled_by_every_read(monkeypatch: pytest.Mo
 def test_refused_read_is_also_confirmed_concurrently():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
-        answering(node, rest, query=failure(1, "no such table"))
+        answering(node, rest, query=failure(errors.ERROR, "no such table"))
         order = record_requests(node, rest)
         with pytest.raises(errors.Refused, match="no such table"):
             await database.read(SQL)
@@ -441,7 +444,7 @@ def test_refused_read_is_also_confirmed_concurrently():
 def test_a_leader_that_is_busy_with_a_checkpoint_is_asked_again():
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
         await met(database)
-        answering(node, rest, query=failure(5, "checkpoint in progress"))
+        answering(node, rest, query=failure(errors.BUSY, "checkpoint in progress"))
         assert (await database.read(SQL)).rows == ((1,),)
 
     hold(play)

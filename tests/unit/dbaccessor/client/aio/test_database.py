@@ -12,9 +12,12 @@ from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Rows
+from dbaccessor.dqlite.protocol.wire import RequestType
 from fakes import fake_node
 from fakes.fake_node import END, SILENCE, FakeNode, Request, failure, hold_database, rows
 
+LEGACY_LEADERSHIP_LOST = errors.IOERR | 33 << 8
+UNKNOWN_CODE = 999999
 INSERT = "INSERT INTO t VALUES(1)"
 # How a node is asked whether it has led without a break.
 STILL = ""
@@ -24,11 +27,11 @@ def answering(**answers: object) -> fake_node.Script:
     """Answer normally, but give these answers to statements by their first word: once, or once for each list item."""
     left = {word: list(told) if isinstance(told, list) else [told] for word, told in answers.items()}
 
-    def script(asked: Request) -> object:
-        word = asked.text.split(" ")[0]
-        if asked.type in (8, 9) and left.get(word):
+    def script(request: Request) -> object:
+        word = request.text.split(" ")[0]
+        if request.type in (RequestType.EXEC_SQL, RequestType.QUERY_SQL) and left.get(word):
             return left[word].pop(0)
-        return fake_node.healthy_leader(asked)
+        return fake_node.healthy_leader(request)
 
     return script
 
@@ -44,7 +47,7 @@ def test_transactions_begin_immediate_and_reuse_one_connection():
                 await transaction.execute(INSERT)
         assert node.statements == ["BEGIN IMMEDIATE", INSERT, "COMMIT"] * 2
         assert len(node.connections) == 1
-        assert [asked.text for asked in node.asked if asked.type == 3] == ["data"]
+        assert [request.text for request in node.asked if request.type == RequestType.OPEN] == ["data"]
 
     hold_database(play)
 
@@ -80,7 +83,7 @@ def test_failed_rollback_closes_the_connection_and_keeps_the_exception():
         raise ZeroDivisionError
 
     async def play(node: FakeNode, database: Database) -> None:
-        node.script = answering(ROLLBACK=failure(1, "cannot rollback"))
+        node.script = answering(ROLLBACK=failure(errors.ERROR, "cannot rollback"))
         with pytest.raises(ZeroDivisionError):
             await database.run(fail)
         assert not node.connections[0].usable
@@ -88,19 +91,34 @@ def test_failed_rollback_closes_the_connection_and_keeps_the_exception():
     hold_database(play)
 
 
-@pytest.mark.parametrize("trouble", [failure(5), failure(10250), failure(12), failure(10506), END])
+@pytest.mark.parametrize(
+    "trouble",
+    [failure(errors.BUSY), failure(errors.NOT_LEADER), failure(errors.NOT_FOUND), failure(errors.LEADERSHIP_LOST), END],
+)
 def test_begin_is_retried_after_any_failure(trouble: object):
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(BEGIN=[trouble, trouble])
         await database.run(insert)
         assert node.statements == ["BEGIN IMMEDIATE"] * 3 + [INSERT, "COMMIT"]
         # If only another client was writing, the connection is as good as before.
-        assert [c.usable for c in node.connections] == ([True] if trouble == failure(5) else [False, False, True])
+        assert [c.usable for c in node.connections] == (
+            [True] if trouble == failure(errors.BUSY) else [False, False, True]
+        )
 
     hold_database(play)
 
 
-@pytest.mark.parametrize("trouble", [failure(5), failure(10250), failure(12), failure(10506), failure(10), END])
+@pytest.mark.parametrize(
+    "trouble",
+    [
+        failure(errors.BUSY),
+        failure(errors.NOT_LEADER),
+        failure(errors.NOT_FOUND),
+        failure(errors.LEADERSHIP_LOST),
+        failure(errors.IOERR),
+        END,
+    ],
+)
 def test_failure_before_commit_retries_the_whole_transaction(trouble: object):
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(INSERT=trouble)
@@ -111,7 +129,17 @@ def test_failure_before_commit_retries_the_whole_transaction(trouble: object):
     hold_database(play)
 
 
-@pytest.mark.parametrize("trouble", [failure(10506), failure(8458), failure(10), failure(999999), END, SILENCE])
+@pytest.mark.parametrize(
+    "trouble",
+    [
+        failure(errors.LEADERSHIP_LOST),
+        failure(LEGACY_LEADERSHIP_LOST),
+        failure(errors.IOERR),
+        failure(UNKNOWN_CODE),
+        END,
+        SILENCE,
+    ],
+)
 def test_commit_in_doubt_raises_indefinite_without_a_retry(trouble: object):
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(COMMIT=trouble)
@@ -126,7 +154,7 @@ def test_commit_in_doubt_raises_indefinite_without_a_retry(trouble: object):
 @pytest.mark.parametrize(
     ("trouble", "sql", "names_the_limit"),
     [
-        (failure(10506), "CREATE INDEX i ON t (a)", False),
+        (failure(errors.LEADERSHIP_LOST), "CREATE INDEX i ON t (a)", False),
         (SILENCE, "CREATE INDEX i ON t (a)", True),
         (SILENCE, "INSERT INTO t VALUES (1)", False),
     ],
@@ -141,7 +169,9 @@ def test_only_a_slow_commit_of_a_large_change_names_the_size_limit(trouble: obje
     hold_database(play)
 
 
-@pytest.mark.parametrize("trouble", [failure(5, "checkpoint in progress"), failure(10250), failure(12)])
+@pytest.mark.parametrize(
+    "trouble", [failure(errors.BUSY, "checkpoint in progress"), failure(errors.NOT_LEADER), failure(errors.NOT_FOUND)]
+)
 def test_commit_that_provably_failed_retries_the_transaction(trouble: object):
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(COMMIT=trouble)
@@ -153,7 +183,7 @@ def test_commit_that_provably_failed_retries_the_transaction(trouble: object):
 
 def test_refused_statement_raises_immediately():
     async def play(node: FakeNode, database: Database) -> None:
-        node.script = answering(INSERT=failure(19, "constraint failed"))
+        node.script = answering(INSERT=failure(errors.CONSTRAINT, "constraint failed"))
         with pytest.raises(errors.Refused, match="constraint"):
             await database.run(insert)
         assert node.statements == ["BEGIN IMMEDIATE", INSERT, "BEGIN", STILL, "ROLLBACK"]
@@ -178,7 +208,7 @@ def test_swallowed_failure_that_ended_the_transaction_prevents_commit():
             await transaction.execute(INSERT)
 
     async def play(node: FakeNode, database: Database) -> None:
-        node.script = answering(INSERT=failure(19, "constraint failed"))
+        node.script = answering(INSERT=failure(errors.CONSTRAINT, "constraint failed"))
         with pytest.raises(errors.Refused, match="nothing was committed: constraint failed"):
             await database.run(swallow)
         assert "COMMIT" not in node.statements
@@ -196,7 +226,7 @@ def test_swallowed_not_ready_retries_the_transaction():
             await transaction.execute(INSERT)
 
     async def play(node: FakeNode, database: Database) -> None:
-        node.script = answering(INSERT=failure(10506))
+        node.script = answering(INSERT=failure(errors.LEADERSHIP_LOST))
         await database.run(swallow)
         assert attempts == 2
         assert node.statements == ["BEGIN IMMEDIATE", INSERT, "BEGIN IMMEDIATE", INSERT, "COMMIT"]
@@ -240,7 +270,7 @@ def test_query_in_flight_at_the_deadline_raises_not_ready():
 
 def test_retries_end_at_the_deadline_with_the_last_reason():
     async def play(node: FakeNode, database: Database) -> None:
-        node.script = answering(BEGIN=[failure(5, "database is locked")] * 1000)
+        node.script = answering(BEGIN=[failure(errors.BUSY, "database is locked")] * 1000)
         started = asyncio.get_running_loop().time()
         with pytest.raises(errors.NotReady, match="database is locked|too late|no response"):
             await database.run(insert, deadline_seconds=0.2)
@@ -324,7 +354,7 @@ def test_a_cancelled_block_closes_its_connection_and_frees_the_turn():
 def test_failed_read_is_retried_on_another_connection():
     async def play(node: FakeNode, database: Database) -> None:
         await database.run(insert)
-        node.script = answering(SELECT=[failure(10250), END, failure(5)])
+        node.script = answering(SELECT=[failure(errors.NOT_LEADER), END, failure(errors.BUSY)])
         assert await database.read("SELECT n FROM t") == Rows(("n",), ((1,),))
         # The writer's connection is not the readers'.
         assert [connection.usable for connection in node.connections] == [True, False, False, False, True]
@@ -337,7 +367,7 @@ def test_invalid_read_raises_refused_without_a_retry():
         with pytest.raises(errors.Refused):
             await database.read("SELECT ?")
         assert node.connections == []
-        node.script = answering(SELECT=failure(1, "no such table"))
+        node.script = answering(SELECT=failure(errors.ERROR, "no such table"))
         with pytest.raises(errors.Refused, match="no such table"):
             await database.read("SELECT n FROM t")
         assert node.connections[0].usable

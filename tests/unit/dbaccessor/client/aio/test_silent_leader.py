@@ -11,6 +11,7 @@ from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Rows
+from dbaccessor.dqlite.protocol.wire import RequestType
 from fakes import fake_node
 from fakes.fake_node import SILENCE, FakeNode, PlayDatabase, hold_database, members
 
@@ -44,9 +45,13 @@ def play_with_a_frozen_leader(silent_at: str, play: PlayDatabase) -> None:
         async with FakeNode() as successor:
             successor.name = "controller-1-8"
             told = members((8, successor.name, 0))
-            successor.script = lambda asked: told if asked.type == 16 else fake_node.healthy_leader(asked)
+            successor.script = lambda request: (
+                told if request.type == RequestType.CLUSTER else fake_node.healthy_leader(request)
+            )
             async with Deposed(successor) as frozen:
-                frozen.script = lambda asked: SILENCE if asked.text == silent_at else fake_node.healthy_leader(asked)
+                frozen.script = lambda request: (
+                    SILENCE if request.text == silent_at else fake_node.healthy_leader(request)
+                )
                 database = Database(frozen, "data")
                 await play(successor, database)
                 database.close()
@@ -157,7 +162,7 @@ def test_a_leader_that_is_only_slow_is_waited_for(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(pool, "_ASK_PAUSE_SECONDS", 0.02)
 
     async def play(node: FakeNode, database: Database) -> None:
-        node.script = lambda asked: SILENCE if asked.text == INSERT else fake_node.healthy_leader(asked)
+        node.script = lambda request: SILENCE if request.text == INSERT else fake_node.healthy_leader(request)
         with pytest.raises(errors.NotReady):
             await database.run(insert, deadline_seconds=0.5)
         # It was asked for again and again, found to lead, and left in peace.
