@@ -154,14 +154,14 @@ class ControllerCharm(ops.CharmBase):
         self._reconciler.reconcile(event)
 
     def _on_cluster_broken(self, event: ops.RelationBrokenEvent) -> None:
-        self._reconciler.let_relation_go(event)
+        self._reconciler.on_peer_relation_broken(event)
 
     def _on_data_attached(self, event: ops.StorageAttachedEvent) -> None:
         if paths.UNIT_FILE.exists():  # On a new unit, leave the work to the install hook, which comes next.
             self._reconciler.reconcile(event)
 
     def _on_data_detaching(self, event: ops.StorageDetachingEvent) -> None:
-        self._reconciler.let_storage_go(event)
+        self._reconciler.on_storage_detaching(event)
 
     def _on_secret_changed(self, event: ops.SecretChangedEvent) -> None:
         from tls import certificate_secret
@@ -169,7 +169,7 @@ class ControllerCharm(ops.CharmBase):
         certificate_secret.track_newest_revision(event)
         if settings_file.is_for_jobs(self.model, event.secret) or lxd_options.is_credential(self.model, event.secret):
             self._reconciler.reconcile(event)
-        with self._reconciler.status.going_on_after_a_failed_write():
+        with self._reconciler.status.report_disk_errors():
             s3_relation.sync(self, self._reconciler.s3_library)
 
     def _on_secret_remove(self, event: ops.SecretRemoveEvent) -> None:
@@ -184,7 +184,7 @@ class ControllerCharm(ops.CharmBase):
         self._reconciler.remove()
 
     def _on_collect_unit_status(self, event: ops.CollectStatusEvent) -> None:
-        for status in self._reconciler.status.of_unit:
+        for status in self._reconciler.status.unit_statuses:
             event.add_status(status)
 
     def _on_collect_app_status(self, event: ops.CollectStatusEvent) -> None:
@@ -203,7 +203,7 @@ def main() -> None:
         return  # The storage is not mounted, so no file is open on it. Without the id, ops would fail on every retry.
     try:
         ops.main(ControllerCharm)
-    except handover.Unfinished as error:
+    except handover.RemovalBlocked as error:
         sys.exit(f"{error}. Failing this hook so that Juju retries it")
     except ops.ModelError as error:
         # After db-cluster-relation-broken has removed the service, Juju 4 may delete the unit before its last hooks.

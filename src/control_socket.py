@@ -97,7 +97,9 @@ def wait_until_serving(state_dir: Path, timeout_seconds: float) -> Status | None
         time.sleep(_POLL_SECONDS)
 
 
-def has_shown(state_dir: Path, seen: Status | None, *, of_cluster: bool, clients: str | None = None) -> None:
+def report_displayed_status(
+    state_dir: Path, seen: Status | None, *, include_cluster: bool, clients: str | None = None
+) -> None:
     """Tell controllerd what `juju status` shows after this hook, so that it can request a hook when that is outdated.
 
     `seen` is None if controllerd did not respond. The message is sent anyway, because a frozen controllerd reads it
@@ -106,13 +108,13 @@ def has_shown(state_dir: Path, seen: Status | None, *, of_cluster: bool, clients
     headline = seen.headline if seen is not None else None
     status_lines: dict[str, Line | str] = {} if clients is None else {"clients": clients}
     if headline is not None:
-        status_lines |= {"controller": headline.controller} | ({"cluster": headline.cluster} if of_cluster else {})
+        status_lines |= {"controller": headline.controller} | ({"cluster": headline.cluster} if include_cluster else {})
     with contextlib.suppress(unix_http.NoSocket, unix_http.SocketTimeout):
         message = msgspec.json.encode(status_lines)
         unix_http.request(state_dir / unix_http.CONTROL, "POST", "/shown", message, timeout_seconds=_MESSAGE_SECONDS)
 
 
-def unit_leaves(state_dir: Path) -> None:
+def announce_departure(state_dir: Path) -> None:
     """Tell controllerd that this unit is leaving, so that it requests no more hooks. A failure is ignored."""
     with contextlib.suppress(unix_http.NoSocket, unix_http.SocketTimeout):
         unix_http.request(state_dir / unix_http.CONTROL, "POST", "/unit-leaves")

@@ -48,7 +48,7 @@ FORMER_MEMBERS = "former-members"
 ID_STEP = 1000
 
 
-class BadBag(ValueError):
+class InvalidDatabag(ValueError):
     """This version cannot read the databag. The message is one sentence for the operator."""
 
 
@@ -156,14 +156,14 @@ class AppBag:
 
     @classmethod
     def parse(cls, raw: Mapping[str, str]) -> AppBag:
-        """Parse the application databag. The generation is 0 if nothing has been published yet. Raises BadBag.
+        """Parse the application databag. The generation is 0 if nothing has been published yet. Raises InvalidDatabag.
 
         A unit's address may be missing, because a hook of an older charm could be killed between writing two keys. Such
         a unit counts as unresolved until it has departed, so that controller.conf still lists its controller. Otherwise
         a node could find no other controller in the file, and wrongly continue as the only member.
         """
         if _parse_number(raw.get("schema")) > SCHEMA:
-            raise BadBag(
+            raise InvalidDatabag(
                 f"the leader uses schema {raw['schema']}, but this unit only supports {SCHEMA}: refresh this unit"
             )
         try:
@@ -192,7 +192,7 @@ class AppBag:
                 first_id=_parse_number(raw.get("first-id")),
             )
         except msgspec.DecodeError as error:
-            raise BadBag(f"the {ENDPOINT} application databag cannot be read: {error}") from error
+            raise InvalidDatabag(f"the {ENDPOINT} application databag cannot be read: {error}") from error
 
     def dump(self) -> dict[str, str]:
         return {

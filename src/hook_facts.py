@@ -49,8 +49,8 @@ class Network:
     @property
     def candidates(self) -> tuple[str, ...]:
         """All usable addresses, if there are several. Other units compare them with their own addresses."""
-        present = self.choice.present if self.choice is not None else frozenset[str]()
-        return tuple(sorted(present)) if len(present) > 1 else ()
+        usable_addresses = self.choice.usable_addresses if self.choice is not None else frozenset[str]()
+        return tuple(sorted(usable_addresses)) if len(usable_addresses) > 1 else ()
 
 
 class Identity(msgspec.Struct, frozen=True, rename="kebab"):
@@ -85,8 +85,8 @@ class Facts:
     peers: dict[str, UnitBag] = field(default_factory=dict[str, UnitBag])
     goal: Goal | None = None
     leaving: bool = False
-    on_disk: conf.ControllerConf | None = None
-    disk: Identity = field(default_factory=Identity)
+    conf_on_disk: conf.ControllerConf | None = None
+    node_identity: Identity = field(default_factory=Identity)
     member_ids: frozenset[str] = frozenset()
     node_state: str = ""
     problem: str = ""
@@ -96,8 +96,8 @@ class Facts:
     @property
     def controller_id(self) -> str:
         """The id of this unit's controller. Once it is in controller.conf, it stays with the data."""
-        if self.on_disk is not None:
-            return self.own.controller_id or self.on_disk.controller_id
+        if self.conf_on_disk is not None:
+            return self.own.controller_id or self.conf_on_disk.controller_id
         return db_cluster.controller_id(self.unit, self.own, self.app)
 
     @property
@@ -128,20 +128,20 @@ def read(charm: ops.CharmBase, event: ops.EventBase) -> Facts:
         peer_bags = peers(relation, unit, goal) if relation and goal else {}
         return [bag for name, bag in peer_bags.items() if goal and name in goal.alive]
 
-    on_disk = controller_conf.read(state_dir)
-    charm_options = checked_options(charm, on_disk)
+    conf_on_disk = controller_conf.read(state_dir)
+    charm_options = checked_options(charm, conf_on_disk)
     facts = Facts(
         unit=unit.name,
         options=charm_options,
-        metrics=endpoint.wanted(
-            charm.model, charm_options.metrics_port, on_disk.metrics if on_disk is not None else None
+        metrics=endpoint.choose_metrics_endpoint(
+            charm.model, charm_options.metrics_port, conf_on_disk.metrics if conf_on_disk is not None else None
         ),
         goal=goal,
-        leaving=leaving(charm, event, goal),
+        leaving=is_unit_leaving(charm, event, goal),
         network=network(charm.model, own_bag.address, read_staying_bags),
         management=management(charm, charm_options.space),
-        on_disk=on_disk,
-        disk=identity(),
+        conf_on_disk=conf_on_disk,
+        node_identity=identity(),
         zone=os.environ.get("JUJU_AVAILABILITY_ZONE", ""),
         node_state=control_socket.db_state(state_dir) or "",
     )
@@ -151,20 +151,20 @@ def read(charm: ops.CharmBase, event: ops.EventBase) -> Facts:
     app = AppBag()
     try:
         app = AppBag.parse(relation.data[charm.app])
-    except db_cluster.BadBag as error:
+    except db_cluster.InvalidDatabag as error:
         problem = str(error)
     return dataclasses.replace(
         facts,
         relation=relation,
         app=app,
         own=own_bag,
-        member_ids=member_ids if facts.disk.cluster_uuid == app.cluster_uuid != "" else frozenset(),
+        member_ids=member_ids if facts.node_identity.cluster_uuid == app.cluster_uuid != "" else frozenset(),
         peers=peers(relation, unit, goal) if unit.is_leader() else {},
         problem=problem,
     )
 
 
-def leaving(charm: ops.CharmBase, event: ops.EventBase, goal: Goal | None) -> bool:
+def is_unit_leaving(charm: ops.CharmBase, event: ops.EventBase, goal: Goal | None) -> bool:
     """Return whether this unit is leaving. A leaving unit must not publish or render anything."""
     if isinstance(event, ops.RelationBrokenEvent) and event.relation.name == db_cluster.ENDPOINT:
         return True
@@ -210,16 +210,16 @@ def network(model: ops.Model, shared: str = "", others: Callable[[], Iterable[Un
     if failure:
         return Network(None, failure)
     choice = bind_address.choose(candidates, shared)
-    if len(choice.present) > 1:
+    if len(choice.usable_addresses) > 1:
         elsewhere = {address for bag in others() for address in (bag.address, *bag.candidates)}
         choice = bind_address.choose(candidates, shared, elsewhere)
     return Network(choice)
 
 
-def checked_options(charm: ops.CharmBase, on_disk: conf.ControllerConf | None = None) -> Options:
+def checked_options(charm: ops.CharmBase, conf_on_disk: conf.ControllerConf | None = None) -> Options:
     """Return the charm's options. An invalid value is replaced with the value that is currently in use."""
-    latency_ms = on_disk.network_latency_ms if on_disk is not None else options.LATENCY_DEFAULT
-    lease_seconds = on_disk.lease_seconds if on_disk is not None else options.LEASE_DEFAULT
+    latency_ms = conf_on_disk.network_latency_ms if conf_on_disk is not None else options.LATENCY_DEFAULT
+    lease_seconds = conf_on_disk.lease_seconds if conf_on_disk is not None else options.LEASE_DEFAULT
     return options.read(
         charm.config, latency_ms=latency_ms, lease_seconds=lease_seconds, log_level=workload.log_level()
     )

@@ -16,29 +16,29 @@ logger = logging.getLogger(__name__)
 class HookStatus:
     """The statuses and notes that this hook has collected so far.
 
-    There are three notes for the application status. `map_problem` is the reason why the leader is postponing the
-    bootstrap and departures, or "". `space_note` is about the management space. `previous_note` reports that this
-    cluster has replaced one whose data is gone.
+    There are three notes for the application status. `incomplete_view_reason` is the reason why the leader is
+    postponing the bootstrap and departures, or "". `space_note` is about the management space. `data_loss_note` reports
+    that this cluster has replaced one whose data is gone.
     """
 
     def __init__(self) -> None:
-        self.of_unit: list[ops.StatusBase] = []  # In the order they were added.
-        self.map_problem = ""
+        self.unit_statuses: list[ops.StatusBase] = []  # In the order they were added.
+        self.incomplete_view_reason = ""
         self.space_note = ""
-        self.previous_note: str | None = None
+        self.data_loss_note: str | None = None
 
     @property
     def notes(self) -> str:
         """The notes for the application's status."""
-        return "; ".join(note for note in (self.previous_note, self.map_problem, self.space_note) if note)
+        return "; ".join(note for note in (self.data_loss_note, self.incomplete_view_reason, self.space_note) if note)
 
     def add(self, status: ops.StatusBase) -> None:
-        self.of_unit.append(unit_status.one_line(status))
+        self.unit_statuses.append(unit_status.one_line(status))
 
     def replace(self, status: ops.StatusBase) -> None:
-        self.of_unit = [unit_status.one_line(status)]
+        self.unit_statuses = [unit_status.one_line(status)]
 
-    def going_on_after_a_failed_write(self) -> _DiskErrorGuard:
+    def report_disk_errors(self) -> _DiskErrorGuard:
         """Return a context manager that reports a full or failed disk in the status and lets the hook continue.
 
         The next hook retries the write.
@@ -58,7 +58,7 @@ class _DiskErrorGuard:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
         if not isinstance(error, OSError):
             return False
-        status = unit_status.of_disk(error, paths.STATE_DIR)
+        status = unit_status.from_disk_error(error, paths.STATE_DIR)
         if status is None:
             return False
         logger.error("%s", status.message)

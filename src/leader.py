@@ -27,21 +27,25 @@ def publish(
 ) -> db_cluster.AppBag | None:
     """Write the application databag and return it, or return None if it must not be rendered until a later hook."""
     assert facts.relation is not None
-    on_disk = Rendered(facts.on_disk.generation, db_cluster.digest(facts.on_disk)) if facts.on_disk else Rendered()
+    conf_on_disk = (
+        Rendered(facts.conf_on_disk.generation, db_cluster.digest(facts.conf_on_disk))
+        if facts.conf_on_disk
+        else Rendered()
+    )
     units = {**facts.peers, facts.unit: own}
     today = datetime.datetime.now(datetime.UTC).date()
-    view = topology.View(facts.app, units, facts.goal, on_disk, facts.management.name, today, facts.member_ids)
+    view = topology.View(facts.app, units, facts.goal, conf_on_disk, facts.management.name, today, facts.member_ids)
     proposal = topology.propose(view, lambda: str(uuid.uuid4()))
     pki = api_links.add(charm, _update_certificates(charm.model, view, proposal.app, status))
     app = dataclasses.replace(proposal.app, pki=pki, ports=facts.ports)
-    status.map_problem = proposal.map_problem
-    if proposal.map_problem:
-        logger.info("leader: bootstrap and departures must wait: %s", proposal.map_problem)
+    status.incomplete_view_reason = proposal.incomplete_view_reason
+    if proposal.incomplete_view_reason:
+        logger.info("leader: bootstrap and departures must wait: %s", proposal.incomplete_view_reason)
     if proposal.app != facts.app:
         for reason in proposal.reasons:
             logger.info("leader: %s", reason)
     db_cluster.write(facts.relation.data[charm.app], app.dump())
-    may_render = proposal.acts_on(facts.app)
+    may_render = proposal.may_render_after(facts.app)
     if not may_render or app.pki.in_use(facts.controller_id) != facts.app.pki.in_use(facts.controller_id):
         workload.ask_for_hook(charm.charm_dir, charm.unit.name)
     return app if may_render else None
@@ -58,13 +62,13 @@ def _update_certificates(
         if unit not in dying and i not in app.departed
     }
     now = datetime.datetime.now(datetime.UTC)
-    pki = certificates.settle(view.app.pki, requests)
+    pki = certificates.retire_old_authorities(view.app.pki, requests)
     if dying and pki != view.app.pki and _has_other_members({*requests, *app.departed}):
         # Keep trusting the old CA. A leaving unit installs no new certificate, but may hold the last copy.
         pki = view.app.pki
     if view.member_ids.intersection(app.departed) - {*view.app.departed, *pki.issued}:
-        pki = certificates.expired(pki)  # The departing member signed its own certificate.
-    reasons = certificates.due(pki, requests, app.departed, now)
+        pki = certificates.with_rotation_due(pki)  # The departing member signed its own certificate.
+    reasons = certificates.signing_reasons(pki, requests, app.departed, now)
     if not reasons:
         return pki
     for reason in reasons:

@@ -82,11 +82,11 @@ class Options:
     application_mib: int | None = APPLICATION_MIB_DEFAULT
 
     @property
-    def for_start(self) -> str:
+    def restart_key(self) -> str:
         """A string that changes whenever an option that requires a restart changes."""
         return f"{self.latency_ms} {self.log_level} {self.lease_seconds}"
 
-    def against(self, used: Ports) -> tuple[str, ...]:
+    def find_problems(self, used: Ports) -> tuple[str, ...]:
         """Return all problems, including any port that differs from `used`, the ports chosen at bootstrap."""
         if self.ports is None:
             return self.problems

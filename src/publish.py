@@ -24,7 +24,7 @@ from tls import certificate_files
 
 
 @dataclass(frozen=True)
-class Shared:
+class Published:
     """The result of `share_address`: the published topology, and the state of this unit's certificate."""
 
     # The application databag, or None while controller.conf cannot be rendered from it.
@@ -33,27 +33,27 @@ class Shared:
     certificate_changed: bool = False
 
 
-def share_address(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus) -> Shared:
+def share_address(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus) -> Published:
     """Write this unit's databag and install its certificates. The leader unit also writes the application databag."""
     if facts.relation is None:
         status.add(ops.WaitingStatus("waiting for the db-cluster peer relation"))
-        return Shared()
+        return Published()
     if awaited_units := _find_awaited_units(facts, address):
         # Juju shows the first of several waiting statuses, and this one is the cause of those that follow.
         status.add(unit_status.awaiting_units(awaited_units))
     own_bag = _build_own_bag(facts, address)
-    with status.going_on_after_a_failed_write():
+    with status.report_disk_errors():
         own_bag = dataclasses.replace(own_bag, request=certificate_files.request(paths.STATE_DIR))
     has_certificate = False
     certificate_changed = False
-    with status.going_on_after_a_failed_write():
+    with status.report_disk_errors():
         installed = _install_certificates(charm.model, facts, own_bag.request, status)
-        own_bag = dataclasses.replace(own_bag, certificate=installed.uses)
-        has_certificate = bool(installed.uses)
+        own_bag = dataclasses.replace(own_bag, certificate=installed.certificate_digest)
+        has_certificate = bool(installed.certificate_digest)
         certificate_changed = installed.changed
     app = _resolve_app_bag(charm, facts, own_bag, status)
     db_cluster.write(facts.relation.data[charm.unit], own_bag.dump())
-    return Shared(app=app, has_certificate=has_certificate, certificate_changed=certificate_changed)
+    return Published(app=app, has_certificate=has_certificate, certificate_changed=certificate_changed)
 
 
 def _build_own_bag(facts: Facts, address: str) -> db_cluster.UnitBag:
@@ -62,7 +62,7 @@ def _build_own_bag(facts: Facts, address: str) -> db_cluster.UnitBag:
     # digest while an operator keeps controllerd stopped, so that they wait at most ten minutes.
     code = "" if hold.is_held(paths.STATE_DIR) else workload.installed_code()
     # Clear `serves_with` while a restart is due: controllerd may fail to start, even with code that it has run before.
-    is_current = facts.own.serves_with == code and workload.due_seconds() is None
+    is_current = facts.own.serves_with == code and workload.restart_pending_seconds() is None
     return dataclasses.replace(
         facts.own,
         schema=db_cluster.SCHEMA,
@@ -72,7 +72,7 @@ def _build_own_bag(facts: Facts, address: str) -> db_cluster.UnitBag:
         controller_id=facts.controller_id,
         address=address,
         candidates=facts.network.candidates,
-        cluster_uuid=facts.disk.cluster_uuid or facts.own.cluster_uuid,
+        cluster_uuid=facts.node_identity.cluster_uuid or facts.own.cluster_uuid,
         db_state=facts.node_state or facts.own.db_state,
         management=_management_subnets(facts),
     )
@@ -124,7 +124,7 @@ def _resolve_app_bag(
         status.add(ops.WaitingStatus("waiting for the next hook to confirm which controller bootstraps the cluster"))
         return None
     if not app.generation:
-        reason = status.map_problem or "the leader has not published the controllers yet"
+        reason = status.incomplete_view_reason or "the leader has not published the controllers yet"
         status.add(ops.WaitingStatus(f"waiting: {reason}"))
         return None
     if facts.controller_id in app.departed:
@@ -154,7 +154,7 @@ def publish_node(charm: ops.CharmBase, facts: Facts, node: control_socket.Status
     if facts.relation is None:
         return
     bag = facts.relation.data[charm.unit]
-    if node is not None and node.is_ready and workload.due_seconds() is None:
+    if node is not None and node.is_ready and workload.restart_pending_seconds() is None:
         db_cluster.write(bag, {db_cluster.SERVES_WITH: workload.installed_code()})
     if node is not None and node.serves and facts.own.former_members:
         db_cluster.write(bag, {db_cluster.FORMER_MEMBERS: ""})

@@ -53,10 +53,10 @@ class Reconciler:
         self.status = HookStatus()
         self.s3_library = s3_relation.requirer(charm)
 
-    def reconcile(self, event: ops.EventBase, *, resumes: bool = False) -> None:
+    def reconcile(self, event: ops.EventBase, *, resume: bool = False) -> None:
         """Bring the databags, controller.conf and the service in line with the current state of Juju and the machine.
 
-        If `resumes` is true, this unit's controllerd may restart even though the refresh is paused.
+        If `resume` is true, this unit's controllerd may restart even though the refresh is paused.
         """
         workload.clear_predecessor(self._unit.name)
         facts = hook_facts.read(self._charm, event)
@@ -64,7 +64,7 @@ class Reconciler:
             self._keep_voting_until_removed(facts)
             return
         facts = self._adopt_storage(event, facts)
-        if storage_status := storage.absence(self._charm.model):
+        if storage_status := storage.missing_volume_status(self._charm.model):
             self.status.add(storage_status)
             return
         facts = self._take_over_old_data(facts)
@@ -76,8 +76,8 @@ class Reconciler:
         shared = publish.share_address(self._charm, facts, address, self.status)
         has_new_conf = rendering.render_controller_conf(self._charm, facts, address, shared, self.status)
 
-        is_starting = self._run_controllerd(event, facts, restart_due=restart_due, resumes=resumes)
-        self._observe_node(facts, waits=(is_starting or has_new_conf) and shared.has_certificate)
+        is_starting = self._run_controllerd(event, facts, restart_due=restart_due, resume=resume)
+        self._observe_node(facts, wait=(is_starting or has_new_conf) and shared.has_certificate)
         clients = self._serve_relations(facts)
         self._report_status(event, facts, clients)
 
@@ -99,7 +99,7 @@ class Reconciler:
         logger.info("service removed; %s", outcome)
         self.status.replace(ops.MaintenanceStatus(outcome))
 
-    def let_storage_go(self, event: ops.StorageDetachingEvent) -> None:
+    def on_storage_detaching(self, event: ops.StorageDetachingEvent) -> None:
         """Handle storage-detaching by closing all files on the volume, which Juju detaches after this hook.
 
         If the unit is being removed, also leave the cluster now. This is the first hook of the removal, and the later
@@ -107,14 +107,14 @@ class Reconciler:
         """
         if not storage.is_used():
             return
-        if hook_facts.leaving(self._charm, event, hook_facts.goal_state()):
+        if hook_facts.is_unit_leaving(self._charm, event, hook_facts.goal_state()):
             self.stop()
             self.remove()
         else:
             workload.stop()
             self.status.add(storage.DETACHED)
 
-    def let_relation_go(self, event: ops.RelationBrokenEvent) -> None:
+    def on_peer_relation_broken(self, event: ops.RelationBrokenEvent) -> None:
         """Handle relation-broken on the peer relation. If the unit is being removed, leave the cluster now.
 
         Juju runs this hook for a peer relation if the unit's agent has restarted since it entered the relation. Juju 4
@@ -132,41 +132,41 @@ class Reconciler:
         if not self._has_seen_node:
             return None
         if hold.is_held(paths.STATE_DIR):
-            return unit_status.held(self._unit.name)
-        return unit_status.one_line(unit_status.of_cluster(self._node, self.status.notes, self._staying_units))
+            return unit_status.stopped_by_operator(self._unit.name)
+        return unit_status.one_line(unit_status.application_status(self._node, self.status.notes, self._staying_units))
 
     def _keep_voting_until_removed(self, facts: Facts) -> None:
         logger.info("this unit is leaving: not publishing or rendering anything")
         self.status.add(ops.MaintenanceStatus(_LEAVING))
-        self._start_leaving_member(facts.disk)
-        control_socket.unit_leaves(paths.STATE_DIR)
+        self._start_leaving_member(facts.node_identity)
+        control_socket.announce_departure(paths.STATE_DIR)
 
     def _adopt_storage(self, event: ops.EventBase, facts: Facts) -> Facts:
         """Put the state directory on the unit's storage volume, if it has one. Return the updated facts."""
-        with self.status.going_on_after_a_failed_write():
+        with self.status.report_disk_errors():
             if storage.adopt(self._charm.model) or storage.sync(self._charm.model, facts.own):
                 return hook_facts.read(self._charm, event)
         return facts
 
     def _take_over_old_data(self, facts: Facts) -> Facts:
         """Take over any data that another unit has left on the storage volume. Return the updated facts."""
-        with self.status.going_on_after_a_failed_write():
+        with self.status.report_disk_errors():
             if storage.is_used():
                 return old_data.take_over(self._charm.model, facts)
         return facts
 
     def _install_controllerd(self, facts: Facts) -> bool:
         """Install controllerd's code and service, and return whether it must restart to use them."""
-        with self.status.going_on_after_a_failed_write():
+        with self.status.report_disk_errors():
             return workload.install(self._charm.charm_dir, self._unit.name, facts.options)
         return False
 
     def _apply_options(self, facts: Facts) -> None:
         """Set up backups, jobs, LXD, ports and monitoring. Block the unit if an option is invalid."""
-        with self.status.going_on_after_a_failed_write():
+        with self.status.report_disk_errors():
             self._backup_note = hook_work.sync(self._charm, self.s3_library, facts.options)
-        problems = facts.options.against(facts.ports)
-        with self.status.going_on_after_a_failed_write():
+        problems = facts.options.find_problems(facts.ports)
+        with self.status.report_disk_errors():
             problems += tuple(settings_file.sync(self._charm.model))
             problems += tuple(lxd_options.sync(self._charm.model))
         self._open_ports(facts)
@@ -197,7 +197,7 @@ class Reconciler:
             case bind_address.Unique():
                 pass
         self._add_management_space_status(facts)
-        return bind_address.share(facts.network.choice, facts.own.address)
+        return bind_address.address_to_publish(facts.network.choice, facts.own.address)
 
     def _add_management_space_status(self, facts: Facts) -> None:
         self.status.space_note = facts.management.note
@@ -206,7 +206,7 @@ class Reconciler:
         if facts.management.waiting:
             self.status.add(ops.WaitingStatus(facts.management.waiting))
 
-    def _run_controllerd(self, event: ops.EventBase, facts: Facts, *, restart_due: bool, resumes: bool) -> bool:
+    def _run_controllerd(self, event: ops.EventBase, facts: Facts, *, restart_due: bool, resume: bool) -> bool:
         """Start or restart controllerd if that is due. Return whether its node is starting as a result."""
         # Until controller.conf has an address for this controller, its node can only wait, so most hooks don't start
         # controllerd. These events start it anyway, so that the status shows what the node is waiting for.
@@ -214,19 +214,19 @@ class Reconciler:
         if isinstance(event, ops.InstallEvent) or not (always_start or _has_address_in_conf() or restart_due):
             return False
         # A new unit sees its relations one at a time, and must not join before it has the grants for all of them.
-        if isinstance(event, ops.RelationCreatedEvent) and not facts.disk.cluster_uuid:
+        if isinstance(event, ops.RelationCreatedEvent) and not facts.node_identity.cluster_uuid:
             return False
         newly_permitted = self._permit_start()
         may_restart = (
             restart_due
             and workload.is_running()
-            and rolling_restart.is_its_turn(self._unit, facts, self.status, resumes=resumes)
+            and rolling_restart.may_restart_now(self._unit, facts, self.status, resume=resume)
         )
         return self._start(restart=may_restart) or newly_permitted
 
-    def _observe_node(self, facts: Facts, *, waits: bool) -> None:
-        """Read the node's status, and publish it. If `waits` is true, first give a starting node time to serve."""
-        if waits and _has_address_in_conf():
+    def _observe_node(self, facts: Facts, *, wait: bool) -> None:
+        """Read the node's status, and publish it. If `wait` is true, first give a starting node time to serve."""
+        if wait and _has_address_in_conf():
             self._node = control_socket.wait_until_serving(paths.STATE_DIR, control_socket.SERVING_TIMEOUT_SECONDS)
             publish.publish_state(self._charm, facts)
         else:
@@ -236,20 +236,22 @@ class Reconciler:
     def _serve_relations(self, facts: Facts) -> str | None:
         """Give related applications their addresses and databases, and the API its certificate.
 
-        Return the `clients` argument for `control_socket.has_shown`. If a database is still pending, that is "", which
-        makes controllerd request another hook.
+        Return the `clients` argument for `control_socket.report_displayed_status`. If a database is still pending, that
+        is "", which makes controllerd request another hook.
         """
         clients = client_relation.sync(self._charm, self._node, self.status)
         serves = self._node is not None and self._node.serves
         is_complete = databases.sync(self._charm, facts, self.status, serves=serves)
-        with self.status.going_on_after_a_failed_write():
+        with self.status.report_disk_errors():
             self._api_note = api_certificate.sync(self._charm, facts.app.pki, self._node, facts.options.hostnames)
         return clients if is_complete else ""
 
     def _report_status(self, event: ops.EventBase, facts: Facts, clients: str | None) -> None:
         if not isinstance(event, ops.InstallEvent):
             self._add_node_status(facts)
-            control_socket.has_shown(paths.STATE_DIR, self._node, of_cluster=self._unit.is_leader(), clients=clients)
+            control_socket.report_displayed_status(
+                paths.STATE_DIR, self._node, include_cluster=self._unit.is_leader(), clients=clients
+            )
         if self._node is not None and self._node.version:
             self._unit.set_workload_version(self._node.version)
         elif isinstance(event, ops.InstallEvent):
@@ -257,26 +259,26 @@ class Reconciler:
             self._unit.set_workload_version(dbaccessor.__version__)
         if hold.is_held(paths.STATE_DIR):
             # Show only this status. All others can wait until the operator starts controllerd again.
-            self.status.replace(unit_status.held(self._unit.name))
+            self.status.replace(unit_status.stopped_by_operator(self._unit.name))
 
     def _add_node_status(self, facts: Facts) -> None:
         if storage.is_used() and (old_data_status := old_data.status(facts, self._node)):
             self.status.add(old_data_status)
         notes = (
-            storage.unused(self._charm.model),
+            storage.unused_volume_note(self._charm.model),
             old_data.note(self._node),
             self._backup_note,
             self._api_note,
             workload.confinement_note(),
         )
-        self.status.add(unit_status.of_node(self._node, *notes))
+        self.status.add(unit_status.from_node(self._node, *notes))
         self._has_seen_node = True
         self._staying_units = facts.goal.alive if facts.goal is not None else frozenset()
         today = datetime.datetime.now(datetime.UTC).date()
-        self.status.previous_note = unit_status.after_loss(facts.app.previous, self._node, today)
+        self.status.data_loss_note = unit_status.data_loss_note(facts.app.previous, self._node, today)
 
     def _permit_start(self) -> bool:
-        with self.status.going_on_after_a_failed_write():
+        with self.status.report_disk_errors():
             return workload.permit_start()
         return False
 
@@ -307,5 +309,5 @@ class Reconciler:
 
 def _has_address_in_conf() -> bool:
     """Return whether controller.conf has an address for this controller."""
-    on_disk = controller_conf.read(paths.STATE_DIR)
-    return on_disk is not None and on_disk.local_address is not None
+    conf_on_disk = controller_conf.read(paths.STATE_DIR)
+    return conf_on_disk is not None and conf_on_disk.local_address is not None

@@ -12,14 +12,14 @@ import paths
 from controller.unit import unix_http
 from hook_facts import Facts
 from hook_status import HookStatus
-from publish import Shared
+from publish import Published
 from removal import early_join
 
 logger = logging.getLogger(__name__)
 
 
 def render_controller_conf(
-    charm: ops.CharmBase, facts: Facts, address: str, shared: Shared, status: HookStatus
+    charm: ops.CharmBase, facts: Facts, address: str, shared: Published, status: HookStatus
 ) -> bool:
     """Bring controller.conf up to date, and return whether the node may now start or join.
 
@@ -30,12 +30,12 @@ def render_controller_conf(
         return False
     changed = False
     if shared.app is not None:
-        with status.going_on_after_a_failed_write():
+        with status.report_disk_errors():
             changed = _write_and_reload(charm, facts, shared.app, address, status)
     if shared.certificate_changed and not changed:
         unix_http.reload(paths.STATE_DIR)
-    if on_disk := controller_conf.read(paths.STATE_DIR):
-        db_cluster.write(facts.relation.data[charm.unit], db_cluster.rendered_keys(on_disk))
+    if conf_on_disk := controller_conf.read(paths.STATE_DIR):
+        db_cluster.write(facts.relation.data[charm.unit], db_cluster.rendered_keys(conf_on_disk))
     is_first_certificate = shared.certificate_changed and not facts.own.certificate
     return changed or is_first_certificate
 
@@ -49,7 +49,7 @@ def _write_and_reload(
         facts.controller_id,
         network_latency_ms=facts.options.latency_ms,
         lease_seconds=facts.options.lease_seconds,
-        extra=facts.on_disk.extra if facts.on_disk else {},
+        extra=facts.conf_on_disk.extra if facts.conf_on_disk else {},
         application=charm.app.name,
         units=units,
         dying=facts.goal.dying if facts.goal is not None else (),
@@ -68,7 +68,7 @@ def _write_and_reload(
     if changed:
         is_notified = unix_http.reload(paths.STATE_DIR)
         daemon_state = "is reloading it" if is_notified else "is not running yet"
-        is_new_generation = facts.on_disk is None or facts.on_disk.generation != new_conf.generation
+        is_new_generation = facts.conf_on_disk is None or facts.conf_on_disk.generation != new_conf.generation
         if is_new_generation:  # The advisory and status keys change too often to log.
             logger.info("wrote controller.conf generation %s; controllerd %s", new_conf.generation, daemon_state)
     return changed
@@ -79,7 +79,7 @@ def _name_units(facts: Facts, app: db_cluster.AppBag) -> dict[str, str]:
 
     A member may join before the leader publishes it, and remains a member for a while after its unit is gone.
     """
-    previous = facts.on_disk.units if facts.on_disk is not None else {}
+    previous = facts.conf_on_disk.units if facts.conf_on_disk is not None else {}
     unpublished = facts.goal.named - set(app.units.values()) if facts.goal is not None else ()
     return {
         **{i: unit for i, unit in previous.items() if i in facts.member_ids or i in app.unresolved},

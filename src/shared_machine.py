@@ -44,7 +44,7 @@ class SharedMachine(ops.Object):
         charm = self._charm
         relation = charm.model.get_relation(db_cluster.ENDPOINT)
         goal = hook_facts.goal_state()
-        if relation is None or hook_facts.leaving(charm, event, goal):
+        if relation is None or hook_facts.is_unit_leaving(charm, event, goal):
             return
         own_bag = db_cluster.UnitBag(refused=True)
         db_cluster.write(relation.data[charm.unit], own_bag.dump())
@@ -52,7 +52,7 @@ class SharedMachine(ops.Object):
             return
         try:
             app = db_cluster.AppBag.parse(relation.data[charm.app])
-        except db_cluster.BadBag as error:
+        except db_cluster.InvalidDatabag as error:
             logger.error("%s", error)
             return
         peers = hook_facts.peers(relation, charm.unit, goal)

@@ -33,7 +33,7 @@ def adopt(model: ops.Model) -> bool:
         return False
     directory = attached[0].location / _DIRECTORY
     directory.mkdir(mode=0o700, exist_ok=True)
-    clean(directory)
+    remove_private_files(directory)
     paths.STATE_DIR.parent.mkdir(parents=True, exist_ok=True)
     paths.STATE_DIR.symlink_to(directory)
     logger.info("this unit's data is in its storage: %s", directory)
@@ -63,7 +63,7 @@ def is_used() -> bool:
     return paths.STATE_DIR.is_symlink()
 
 
-def clean(folder: Path) -> None:
+def remove_private_files(folder: Path) -> None:
     """Remove the files that must not pass to another unit: the secrets, and the hold that keeps controllerd stopped."""
     for name in ("tls", REGISTRATIONS):
         shutil.rmtree(folder / name, ignore_errors=True)
@@ -78,7 +78,7 @@ def forget_settings(folder: Path) -> None:
             file.unlink()
 
 
-def absence(model: ops.Model) -> ops.StatusBase | None:
+def missing_volume_status(model: ops.Model) -> ops.StatusBase | None:
     """Return a unit status if the volume with this unit's data is detached or being detached, or else None."""
     if not is_used():
         return None
@@ -93,7 +93,7 @@ def absence(model: ops.Model) -> ops.StatusBase | None:
     return None if paths.STATE_DIR.exists() else DETACHED
 
 
-def unused(model: ops.Model) -> str | None:
+def unused_volume_note(model: ops.Model) -> str | None:
     """Return a note for the unit status if the unit has a volume but keeps its data on the machine's disk."""
     if is_used() or not model.storages[NAME]:
         return None

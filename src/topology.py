@@ -91,13 +91,13 @@ class View:
 
 @dataclass(frozen=True)
 class Proposal:
-    """What to publish, and why. `map_problem` is the reason why bootstrap and departures must wait, or ""."""
+    """What to publish, and why. `incomplete_view_reason` is why bootstrap and departures must wait, or ""."""
 
     app: AppBag
     reasons: tuple[str, ...]
-    map_problem: str = ""
+    incomplete_view_reason: str = ""
 
-    def acts_on(self, committed: AppBag) -> bool:
+    def may_render_after(self, committed: AppBag) -> bool:
         """Return whether the leader may write this proposal to its own controller.conf in this hook.
 
         A new bootstrap controller or cluster-uuid is published first, and written to the file only in a later hook.
@@ -115,8 +115,8 @@ def propose(view: View, new_uuid: Callable[[], str]) -> Proposal:
     reasons: list[str] = []
     original_view, view = view, _without_refused(view)
     app = view.app
-    map_problem = incomplete(view)
-    is_complete = map_problem is None
+    incomplete_view_reason = explain_incomplete_view(view)
+    is_complete = incomplete_view_reason is None
     if is_complete:
         app = _with_members(view, app, reasons)
     elif app.bootstrapped:
@@ -124,7 +124,7 @@ def propose(view: View, new_uuid: Callable[[], str]) -> Proposal:
     app = _with_space(view, app, is_complete, reasons)
     app = _with_cluster(view, app, is_complete, new_uuid, reasons)
     app = dataclasses.replace(app, db_state=newest_state(view, app.cluster_uuid))
-    return Proposal(_assign_generation(original_view, app, reasons), tuple(reasons), map_problem or "")
+    return Proposal(_assign_generation(original_view, app, reasons), tuple(reasons), incomplete_view_reason or "")
 
 
 def _without_refused(view: View) -> View:
@@ -147,7 +147,7 @@ def _without_refused(view: View) -> View:
     return dataclasses.replace(view, app=app, units=units, goal=goal)
 
 
-def incomplete(view: View) -> str | None:
+def explain_incomplete_view(view: View) -> str | None:
     """Return the reason why the leader's view is incomplete, or None if it sees all units that should exist."""
     if view.goal is None:
         return "goal-state is unavailable"

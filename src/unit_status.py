@@ -24,7 +24,7 @@ _LOSS_NOTE_DURATION = datetime.timedelta(days=7)
 _STATUSES = {"active": ops.ActiveStatus, "waiting": ops.WaitingStatus, "blocked": ops.BlockedStatus}
 
 
-def of_node(status: Status | None, *notes: str | None) -> ops.StatusBase:
+def from_node(status: Status | None, *notes: str | None) -> ops.StatusBase:
     """Return the unit status that corresponds to the node's status. `notes` are appended if the node is healthy."""
     if status is None:
         return ops.WaitingStatus("controllerd is not responding yet")
@@ -44,7 +44,7 @@ def one_line(status: ops.StatusBase) -> ops.StatusBase:
     return type(status)(plain(status.message))
 
 
-def of_disk(error: OSError, folder: Path) -> ops.StatusBase | None:
+def from_disk_error(error: OSError, folder: Path) -> ops.StatusBase | None:
     """Return the status of a unit that cannot write to its disk, or None if the error has another cause.
 
     If the error names no file, the status names `folder`.
@@ -69,12 +69,12 @@ def awaiting_units(units: Collection[str]) -> ops.StatusBase:
     return ops.WaitingStatus(f"waiting for {names} to start")
 
 
-def held(unit: str) -> ops.StatusBase:
+def stopped_by_operator(unit: str) -> ops.StatusBase:
     """Return the status of a unit on which an operator keeps controllerd stopped."""
     return ops.MaintenanceStatus(f"controllerd was stopped on purpose; to start it: juju run {unit} start-service")
 
 
-def of_cluster(status: Status | None, notes: str = "", units: Collection[str] = ()) -> ops.StatusBase:
+def application_status(status: Status | None, notes: str = "", units: Collection[str] = ()) -> ops.StatusBase:
     """Return the application status: a summary of the cluster, as seen by the leader unit's node.
 
     `notes` is appended, and explains for example why the leader cannot publish new addresses. An operator needs to act
@@ -93,7 +93,7 @@ def of_cluster(status: Status | None, notes: str = "", units: Collection[str] = 
     return type(app_status)(f"{app_status.message}; {notes}") if notes else app_status
 
 
-def after_loss(previous: PreviousCluster | None, status: Status | None, today: datetime.date) -> str | None:
+def data_loss_note(previous: PreviousCluster | None, status: Status | None, today: datetime.date) -> str | None:
     """Return a note for the application status if this cluster started empty in place of a lost one, or else None.
 
     The note disappears after a week, or when a restore or a recovery starts a new epoch.

@@ -32,7 +32,8 @@ logger = logging.getLogger(__name__)
 
 SERVICE = "ha-controller.service"
 RESTART_DUE = hold.RESTART_DUE  # The file contains the digest of the code that controllerd ran before the change.
-# The mtime of RESTART_DUE records when the restart became due. `stop_count` sets it to this value to pause the count.
+# The mtime of RESTART_DUE records when the restart became due. `pause_restart_timer` sets it to this value to pause the
+# count.
 _NOT_COUNTING = 0
 _DATA_KEPT_MESSAGE = "data kept in {}, for as long as this machine exists"
 _LOG_LEVEL = re.compile(r" --log-level (\w+)")
@@ -48,13 +49,14 @@ logging.getLogger("charmlibs.systemd").setLevel(logging.INFO)
 def install(charm_dir: Path, unit: str, options: Options) -> bool:
     """Write the systemd unit file and hactl, and create the state directory. Return whether controllerd must restart.
 
-    Before this function changes the unit file, it creates the file `restart-due`. `settle` deletes that file after
-    controllerd has restarted. If a hook fails in between, only `restart-due` tells the next hook that a restart is due.
+    Before this function changes the unit file, it creates the file `restart-due`. `clear_pending_restart` deletes that
+    file after controllerd has restarted. If a hook fails in between, only `restart-due` tells the next hook that a
+    restart is due.
     """
     paths.STATE_DIR.mkdir(mode=0o700, parents=True, exist_ok=True)
     paths.STATE_DIR.chmod(0o700)
     environment = _build_environment(charm_dir)
-    code = code_digest(charm_dir, options.for_start)
+    code = code_digest(charm_dir, options.restart_key)
     hactl = _render(
         "hactl.j2",
         unit=unit,
@@ -127,7 +129,7 @@ def _boot_link() -> Path:
     return paths.UNIT_FILE.parent / "multi-user.target.wants" / paths.UNIT_FILE.name
 
 
-def due_seconds() -> float | None:
+def restart_pending_seconds() -> float | None:
     """Return how long a restart has been due, by the wall clock, or None if no restart is due."""
     try:
         since = (paths.STATE_DIR / RESTART_DUE).stat().st_mtime
@@ -136,24 +138,24 @@ def due_seconds() -> float | None:
     return 0.0 if since == _NOT_COUNTING else time.time() - since
 
 
-def stop_count() -> None:
-    """Keep `due_seconds` at zero until `start_count`, so that hours between two hooks do not use up the deadline."""
+def pause_restart_timer() -> None:
+    """Keep `restart_pending_seconds` at zero, so that hours between two hooks do not use up the deadline."""
     os.utime(paths.STATE_DIR / RESTART_DUE, (_NOT_COUNTING, _NOT_COUNTING))
 
 
-def start_count() -> None:
-    """Let `due_seconds` count from now, if `stop_count` has paused it."""
+def resume_restart_timer() -> None:
+    """Let `restart_pending_seconds` count from now, if `pause_restart_timer` has paused it."""
     marker = paths.STATE_DIR / RESTART_DUE
     if marker.stat().st_mtime == _NOT_COUNTING:
         marker.touch()
 
 
-def is_taken_back(running: str) -> bool:
+def is_refresh_rolled_back(running: str) -> bool:
     """Return whether the refresh was rolled back: the code that controllerd runs (`running`) is installed again."""
     return (paths.STATE_DIR / RESTART_DUE).read_text().strip() == running == installed_code() != ""
 
 
-def settle() -> None:
+def clear_pending_restart() -> None:
     """Record that no restart is due any more."""
     (paths.STATE_DIR / RESTART_DUE).unlink(missing_ok=True)
 
@@ -191,11 +193,11 @@ def ensure_running(*, restart: bool) -> bool:
     running = systemd.service_running(SERVICE)
     if running and not restart:
         return False
-    if not running and runs.delay_a_stop():
+    if not running and runs.are_delaying_shutdown():
         return False  # Starting would cancel the operator's stop, and block this hook until the run ends.
     logger.info("%s controllerd", "restarting" if running else "starting")
     systemd.service_restart(SERVICE) if running else systemd.service_start(SERVICE)
-    settle()
+    clear_pending_restart()
     return True
 
 
@@ -214,7 +216,7 @@ def permit_start() -> bool:
 
 def stop() -> None:
     """Stop controllerd if it is running. Before it exits, it hands its leader and voter roles over to other members."""
-    if paths.UNIT_FILE.exists() and (systemd.service_running(SERVICE) or runs.delay_a_stop()):
+    if paths.UNIT_FILE.exists() and (systemd.service_running(SERVICE) or runs.are_delaying_shutdown()):
         systemd.service_stop(SERVICE)
 
 
@@ -269,7 +271,7 @@ def remove() -> str:
 def _keep_data() -> str:
     """Delete the unit's secrets, such as its private key, but keep the data. Return a message with its location."""
     if storage.is_used():
-        storage.clean(paths.STATE_DIR)
+        storage.remove_private_files(paths.STATE_DIR)
         paths.STATE_DIR.unlink()
         return f"data left in the storage volume named {storage.NAME}"
     if not paths.STATE_DIR.exists():
@@ -278,7 +280,7 @@ def _keep_data() -> str:
         return (
             "no data is left on this machine" if newest_removed is None else _DATA_KEPT_MESSAGE.format(newest_removed)
         )
-    storage.clean(paths.STATE_DIR)
+    storage.remove_private_files(paths.STATE_DIR)
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     for suffix in ("", *(f".{n}" for n in range(1, 1000))):
         target = paths.STATE_DIR.with_name(f"{paths.STATE_DIR.name}.removed-{stamp}{suffix}")

@@ -50,7 +50,7 @@ class DatabaseActions(ops.Object):
         self._reconcile = reconcile
 
     def list_databases(self, event: ops.ActionEvent) -> None:
-        with results.failing(event):
+        with results.fail_on_error(event):
             users = self._users_by_database()
             sizes = records.sizes()
             limit = databases.limit_mib(hook_facts.checked_options(self._charm).application_mib) << 20
@@ -77,7 +77,7 @@ class DatabaseActions(ops.Object):
 
     def hand_over_database(self, event: ops.ActionEvent) -> None:
         params = event.load_params(parameters.HandOverDatabase)
-        with results.failing(event):
+        with results.fail_on_error(event):
             self._require_leadership("hand-over-database")
             db_records = records.read()
             missing = databases.read_missing(self._charm, db_records)
@@ -109,8 +109,8 @@ class DatabaseActions(ops.Object):
 
     def restore_database(self, event: ops.ActionEvent) -> None:
         params = event.load_params(parameters.RestoreDatabase)
-        with results.failing(event):
-            file = Path(archives.fetched(params.file)).absolute()
+        with results.fail_on_error(event):
+            file = Path(archives.fetch(params.file)).absolute()
             if not file.is_file():
                 raise Failure(f"{self._charm.unit.name} has no file {file}: copy it to the unit with `juju scp`")
             name = f"{ownership.stem(params.database)}.{datetime.datetime.now(datetime.UTC):%Y%m%dt%H%M%S}"
@@ -147,7 +147,7 @@ class DatabaseActions(ops.Object):
 
     def drop_database(self, event: ops.ActionEvent) -> None:
         params = event.load_params(parameters.DropDatabase)
-        with results.failing(event):
+        with results.fail_on_error(event):
             self._require_leadership("drop-database")
             db_records = records.read()
             absent = self._find_absent(db_records)
@@ -191,7 +191,7 @@ class DatabaseActions(ops.Object):
 
     def _read_requests(self) -> databases.Requests:
         return databases.read_requests(
-            self.model, client_relation.existing(self._charm), databases.read_accesses(self._charm)
+            self.model, client_relation.existing_relations(self._charm), databases.read_accesses(self._charm)
         )
 
     def _find_absent(self, db_records: Sequence[Record]) -> list[Record]:

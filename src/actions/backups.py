@@ -18,7 +18,7 @@ class BackupActions(ops.Object):
 
     def create_backup(self, event: ops.ActionEvent) -> None:
         try:
-            backup = archives.make(self._unit, event.log)
+            backup = archives.create(self._unit, event.log)
         except Failure as error:
             event.fail(str(error))
             return
@@ -33,7 +33,7 @@ class BackupActions(ops.Object):
         )
 
     def list_backups(self, event: ops.ActionEvent) -> None:
-        backups, problem = archives.listed()
+        backups, problem = archives.list_all()
         listing = results.listing(
             "backups", backups, lambda b: f"{b.file}  {b.size} bytes  {_format_locations(self._unit, b)}"
         )

@@ -46,15 +46,15 @@ class UnitActions(ops.Object):
             self._read_bags(),
             event.load_params(parameters.Switchover).to.strip(),
         )
-        if not target and (problem := preparation.against_switchover(status, app.units)):
+        if not target and (problem := preparation.switchover_problem(status, app.units)):
             event.fail(problem)
             return
-        with results.failing(event):
+        with results.fail_on_error(event):
             event.set_results({"result": control_client.switch_over(paths.STATE_DIR, target or None)})
 
     def pre_refresh_check(self, event: ops.ActionEvent) -> None:
         units, app = self._read_bags()
-        if problems := preparation.against_refresh(self._read_status(), units):
+        if problems := preparation.refresh_problem(self._read_status(), units):
             event.fail("; ".join(problems))
             return
         impact = (
@@ -62,7 +62,7 @@ class UnitActions(ops.Object):
             if len(units) > 2
             else "each restart will interrupt writes for a few seconds"
         )
-        if (active_runs := runs.in_cluster(app.units)) is not None:
+        if (active_runs := runs.describe_in_progress(app.units)) is not None:
             event.set_results({"runs-in-progress": active_runs})
             if len(units) == 2:  # A lease cannot be renewed while one of two voters is away.
                 impact += (
@@ -75,11 +75,11 @@ class UnitActions(ops.Object):
         event.set_results({"result": f"ready; {impact}", "next": command})
 
     def resume_refresh(self, event: ops.ActionEvent) -> None:
-        if workload.due_seconds() is None:
+        if workload.restart_pending_seconds() is None:
             event.fail("no restart is pending on this unit: run `juju status` to see which unit is waiting")
             return
-        self._reconcile(event, resumes=True)
-        if workload.due_seconds() is None:
+        self._reconcile(event, resume=True)
+        if workload.restart_pending_seconds() is None:
             event.set_results({"result": "controllerd is running the new code"})
         elif (own_bag := self._read_bags()[0].get(self._unit)) is not None and own_bag.resumed:
             event.set_results({"result": "refresh resumed; this unit's status shows what its restart is waiting for"})
@@ -88,7 +88,7 @@ class UnitActions(ops.Object):
 
     def rebuild_cluster(self, event: ops.ActionEvent) -> None:
         force = event.load_params(parameters.RebuildCluster).force
-        with results.failing(event):
+        with results.fail_on_error(event):
             outcome = control_client.command(
                 paths.STATE_DIR, "/rebuild", {"force": force}, control_client.REBUILD_SECONDS
             )
@@ -99,7 +99,7 @@ class UnitActions(ops.Object):
         if (status := control_socket.status(paths.STATE_DIR)) is not None:
             return status
         if hold.is_held(paths.STATE_DIR):
-            return unit_status.held(self._unit).message
+            return unit_status.stopped_by_operator(self._unit).message
         if not (paths.STATE_DIR / conf.FILE_NAME).exists():
             return f"{self._unit} is not set up yet: try again when `juju status` shows it as active"
         return "controllerd is not responding on this unit: see `journalctl -u ha-controller`"
@@ -122,10 +122,10 @@ class UnitActions(ops.Object):
             return
         _, app = self._read_bags()
         pki = app.pki
-        if problem := certificates.against_rotation(pki):
+        if problem := certificates.rotation_problem(pki):
             event.fail(problem)
             return
-        db_cluster.write(relation.data[self._charm.app], {"certificates": certificates.expired(pki).dump()})
+        db_cluster.write(relation.data[self._charm.app], {"certificates": certificates.with_rotation_due(pki).dump()})
         self._reconcile(event)
         _, app = self._read_bags()
         if app.pki.authority == pki.authority:
@@ -143,7 +143,7 @@ class UnitActions(ops.Object):
             self._charm.unit.status = ops.MaintenanceStatus(f"a stop is {reason}")
 
         runs.wait_until_finished(show)
-        warning = preparation.cost_of_stop(self._read_status())
+        warning = preparation.quorum_warning(self._read_status())
         try:
             hold.hold(paths.STATE_DIR)
             workload.stop()
@@ -173,7 +173,7 @@ class UnitActions(ops.Object):
         params = event.load_params(parameters.RestoreBackup)
 
         def work(apply: bool) -> dict[str, str]:
-            file = archives.fetched(params.file)
+            file = archives.fetch(params.file)
             new_cluster = params.new_cluster
             return data_repair.restore(self._unit, file, new_cluster=new_cluster, apply=apply, log=event.log)
 

@@ -10,7 +10,7 @@ from dbaccessor.status import Cluster
 from dbaccessor.support import natural_order
 
 
-def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[str]:
+def refresh_problem(status: Status | str, units: Mapping[str, UnitBag]) -> list[str]:
     """Return the problems that would delay a refresh or cause an outage during it.
 
     `status` is controllerd's status, or the reason why it is not responding. `units` maps unit names to databags.
@@ -35,7 +35,7 @@ def against_refresh(status: Status | str, units: Mapping[str, UnitBag]) -> list[
     return problems
 
 
-def against_switchover(status: Status | str, units: Mapping[str, str]) -> str | None:
+def switchover_problem(status: Status | str, units: Mapping[str, str]) -> str | None:
     """Return the reason why this unit must not transfer the database leadership, or None if it may.
 
     `status` is controllerd's status, or the reason why it is not responding. `units` maps controller ids to unit names.
@@ -56,7 +56,7 @@ def against_switchover(status: Status | str, units: Mapping[str, str]) -> str | 
     return f"this unit is not the database leader; to move the leadership: juju run {unit or 'UNIT'} switchover"
 
 
-def cost_of_stop(status: Status | str) -> str | None:
+def quorum_warning(status: Status | str) -> str | None:
     """Return a warning if stopping this unit's controllerd would lose the quorum or leave no voter to spare."""
     cluster = None if isinstance(status, str) else status.cluster
     if cluster is None or cluster.leader is None or not any(m.here and m.role == "voter" for m in cluster.members):

@@ -32,7 +32,7 @@ def listing(name: str, entries: Sequence[_T], line: Callable[[_T], str]) -> dict
 
 
 @contextlib.contextmanager
-def failing(event: ops.ActionEvent) -> Iterator[None]:
+def fail_on_error(event: ops.ActionEvent) -> Iterator[None]:
     """Fail the action with the error message if the block raises Failure or OSError."""
     try:
         yield

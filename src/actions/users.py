@@ -19,18 +19,18 @@ class UserActions(ops.Object):
         self._unit = charm.unit.name
 
     def list_users(self, event: ops.ActionEvent) -> None:
-        with results.failing(event):
+        with results.fail_on_error(event):
             users = control_client.get(paths.STATE_DIR, "/users", dict[str, Any])["users"]
             event.set_results(results.listing("users", users, lambda u: f"{u['name']}  {u['access']}  {u['state']}"))
 
     def add_user(self, event: ops.ActionEvent) -> None:
         params = event.load_params(parameters.AddUser)
-        with results.failing(event):
+        with results.fail_on_error(event):
             access = "superuser" if params.superuser else "login"
             self._save_registration(event, _post("/users/add", user=params.user, access=access))
 
     def get_client_config(self, event: ops.ActionEvent) -> None:
-        with results.failing(event):
+        with results.fail_on_error(event):
             user = event.load_params(parameters.GetClientConfig).user
             self._save_registration(event, _post("/registration", user=user))
 
@@ -58,7 +58,7 @@ class UserActions(ops.Object):
 
 
 def _change_user(event: ops.ActionEvent, operation: str) -> None:
-    with results.failing(event):
+    with results.fail_on_error(event):
         event.set_results(_post(f"/users/{operation}", user=event.load_params(parameters.KnownUser).user))
 
 

@@ -48,8 +48,8 @@ def _change_workers(
 
     That restart would wait for a hook, and no hook can run during the action.
     """
-    with results.failing(event):
-        if workload.due_seconds() is not None and restarts():
+    with results.fail_on_error(event):
+        if workload.restart_pending_seconds() is not None and restarts():
             event.fail("a refresh is pending on this unit: wait for it to finish")
         else:
             _run(event, subcommand, arguments)

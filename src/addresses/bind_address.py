@@ -21,20 +21,20 @@ from controller.api.scopes import Scope, parse, scope_of
 class Candidate:
     """An address returned by network-get. `subnet` is "" if Juju does not know it.
 
-    - `everywhere`: the reason to believe that other machines also have this address, or ""
-    - `passing`: the reason to believe that this address may move to another machine or expire, or ""
+    - `duplicate_reason`: the reason to believe that other machines also have this address, or ""
+    - `temporary_reason`: the reason to believe that this address may move to another machine or expire, or ""
     """
 
     address: str
     interface: str = ""
     subnet: str = ""
-    everywhere: str = ""
-    passing: str = ""
+    duplicate_reason: str = ""
+    temporary_reason: str = ""
 
     @property
     def kind(self) -> str:
         """The reason why this address was rejected, for status messages."""
-        return self.everywhere or scope_of(self.address) or "not a bindable address"
+        return self.duplicate_reason or scope_of(self.address) or "not a bindable address"
 
     def __str__(self) -> str:
         location = ", ".join(p for p in (self.interface, self.subnet) if p)
@@ -43,17 +43,17 @@ class Candidate:
 
 @dataclass(frozen=True)
 class Unique:
-    """There is a single best address. `present` contains all usable addresses of the binding."""
+    """There is a single best address. `usable_addresses` contains all usable addresses of the binding."""
 
     address: str
-    present: frozenset[str]
+    usable_addresses: frozenset[str]
 
 
 @dataclass(frozen=True)
 class Missing:
     """There is no address at all: the network is not ready yet."""
 
-    present: frozenset[str] = frozenset()
+    usable_addresses: frozenset[str] = frozenset()
 
     @property
     def reason(self) -> str:
@@ -65,7 +65,7 @@ class NoneLocal:
     """There are addresses, but none is usable."""
 
     rejected: tuple[Candidate, ...]
-    present: frozenset[str] = frozenset()
+    usable_addresses: frozenset[str] = frozenset()
 
     def reason(self, app: str) -> str:
         listing = "; ".join(f"{c}: {c.kind}" for c in self.rejected)
@@ -77,11 +77,11 @@ class Ambiguous:
     """Several usable addresses are equally good. `rejected` contains the unusable ones."""
 
     candidates: tuple[Candidate, ...]
-    present: frozenset[str]
+    usable_addresses: frozenset[str]
     rejected: tuple[Candidate, ...] = ()
 
     @property
-    def curable_by_bind(self) -> bool:
+    def can_fix_with_binding(self) -> bool:
         """Whether `juju bind` can help. It selects a subnet, so it helps if some subnet has exactly one candidate."""
         subnets = [ipaddress.ip_network(c.subnet, strict=False) for c in self.candidates if c.subnet]
         addresses = [ipaddress.ip_address(c.address) for c in self.candidates]
@@ -89,7 +89,7 @@ class Ambiguous:
 
     def reason(self, app: str) -> str:
         listing = "; ".join(map(str, self.candidates))
-        if self.curable_by_bind:
+        if self.can_fix_with_binding:
             return (
                 f"run `juju bind {app} db-cluster=<space>` to choose between several local-cloud addresses: {listing}"
             )
@@ -115,18 +115,18 @@ def choose(candidates: Iterable[Candidate], shared: str = "", elsewhere: Contain
     rejected = tuple(c for c in normalized if not _is_usable(c))
     if not usable:
         return NoneLocal(rejected)
-    present = frozenset(c.address for c in usable)
+    usable_addresses = frozenset(c.address for c in usable)
     exclusive = [c for c in usable if c.address not in elsewhere] or usable
     if any(c.address == shared for c in exclusive):
-        return Unique(shared, present)
-    stable = [c for c in exclusive if not (c.passing or _is_single_host_subnet(c))] or exclusive
+        return Unique(shared, usable_addresses)
+    stable = [c for c in exclusive if not (c.temporary_reason or _is_single_host_subnet(c))] or exclusive
     preferred = [c for c in stable if ":" not in c.address] or stable
     if len(preferred) == 1:
-        return Unique(preferred[0].address, present)
-    return Ambiguous(tuple(preferred), present, rejected)
+        return Unique(preferred[0].address, usable_addresses)
+    return Ambiguous(tuple(preferred), usable_addresses, rejected)
 
 
-def share(choice: Choice | None, shared: str) -> str:
+def address_to_publish(choice: Choice | None, shared: str) -> str:
     """Return the address to publish, or "" if there is none yet. `choice` is None if network-get failed.
 
     A published address can be replaced but is never withdrawn, so that a brief network failure or an ambiguous binding
@@ -137,7 +137,7 @@ def share(choice: Choice | None, shared: str) -> str:
 
 
 def _is_usable(candidate: Candidate) -> bool:
-    return not candidate.everywhere and scope_of(candidate.address) is Scope.LOCAL_CLOUD
+    return not candidate.duplicate_reason and scope_of(candidate.address) is Scope.LOCAL_CLOUD
 
 
 def _is_single_host_subnet(candidate: Candidate) -> bool:

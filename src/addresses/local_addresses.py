@@ -15,27 +15,35 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class LocalAddresses:
-    """The values of `Candidate.everywhere` and `Candidate.passing`, by address."""
+    """The values of `Candidate.duplicate_reason` and `Candidate.temporary_reason`, by address."""
 
-    everywhere: Mapping[str, str] = field(default_factory=dict[str, str])
-    passing: Mapping[str, str] = field(default_factory=dict[str, str])
+    duplicate_reasons: Mapping[str, str] = field(default_factory=dict[str, str])
+    temporary_reasons: Mapping[str, str] = field(default_factory=dict[str, str])
 
     @classmethod
     def of(cls, found: Iterable[Interface]) -> LocalAddresses:
         """Classify the addresses of the given network interfaces."""
-        interface_by_ip = {ip: i for i in found for ip in (*(str(address.ip) for address in i.addresses), *i.passing)}
+        interface_by_ip = {
+            ip: i for i in found for ip in (*(str(address.ip) for address in i.addresses), *i.temporary_reasons)
+        }
         return cls(
-            {ip: i.everywhere or "" for ip, i in interface_by_ip.items()},
-            {ip: i.passing.get(ip, "") for ip, i in interface_by_ip.items()},
+            {ip: i.duplicate_reason or "" for ip, i in interface_by_ip.items()},
+            {ip: i.temporary_reasons.get(ip, "") for ip, i in interface_by_ip.items()},
         )
 
     def mark(self, candidate: Candidate) -> Candidate:
-        """Return the candidate with `everywhere` and `passing` filled in.
+        """Return the candidate with `duplicate_reason` and `temporary_reason` filled in.
 
         If the kernel does not know the address, decide by the interface name alone.
         """
-        everywhere = self.everywhere.get(candidate.address, Interface(candidate.interface, ()).everywhere)
-        return replace(candidate, everywhere=everywhere or "", passing=self.passing.get(candidate.address, ""))
+        duplicate_reason = self.duplicate_reasons.get(
+            candidate.address, Interface(candidate.interface, ()).duplicate_reason
+        )
+        return replace(
+            candidate,
+            duplicate_reason=duplicate_reason or "",
+            temporary_reason=self.temporary_reasons.get(candidate.address, ""),
+        )
 
 
 def read() -> LocalAddresses:

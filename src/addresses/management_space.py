@@ -55,7 +55,9 @@ def find(
         return SpaceRequest(
             name, waiting=f"{OPTION} is {name}: {failure or f'no address on the {BINDING} binding'}; {remedy}"
         )
-    usable = [c for c in candidates if scope_of(c.address) not in _UNREACHABLE_SCOPES and c.subnet and not c.everywhere]
+    usable = [
+        c for c in candidates if scope_of(c.address) not in _UNREACHABLE_SCOPES and c.subnet and not c.duplicate_reason
+    ]
     if not usable:
         listing = "; ".join(f"{c}: {c.kind}" for c in sorted(set(candidates)))
         return SpaceRequest(

@@ -53,7 +53,7 @@ def sync(charm: ops.CharmBase, node: control_socket.Status | None, status: HookS
     """
     if not charm.unit.is_leader():
         return None
-    relations = existing(charm)
+    relations = existing_relations(charm)
     if node is None or not node.serves:
         return "" if relations else None  # When the node serves again, controllerd requests a hook.
     digest: str | None = ""
@@ -69,7 +69,7 @@ def sync(charm: ops.CharmBase, node: control_socket.Status | None, status: HookS
     return digest
 
 
-def existing(charm: ops.CharmBase) -> list[ops.Relation]:
+def existing_relations(charm: ops.CharmBase) -> list[ops.Relation]:
     """Return the endpoint's relations that still exist. Only the leader unit may call this."""
     return [relation for relation in charm.model.relations[ENDPOINT] if _exists(charm, relation)]
 

@@ -67,12 +67,12 @@ class Access(msgspec.Struct, frozen=True):
 class Requests:
     """The database requests of all relations.
 
-    `going` contains the databases of applications that Juju is removing. `unreadable` has the error for each relation
-    that could not be read.
+    `being_removed` contains the databases of applications that Juju is removing. `unreadable` has the error for each
+    relation that could not be read.
     """
 
     requesters: list[Requester]
-    going: set[str]
+    being_removed: set[str]
     unreadable: dict[ops.Relation, ops.ModelError]
 
     def decide(
@@ -80,7 +80,7 @@ class Requests:
     ) -> dict[int, Decision]:
         """Return a decision for each relation id. `found` contains the cluster's current records."""
         busy = {accesses[relation.id].database for relation in self.unreadable if relation.id in accesses}
-        return ownership.decide(self.requesters, found, busy, self.going, missing)
+        return ownership.decide(self.requesters, found, busy, self.being_removed, missing)
 
 
 def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool) -> bool:
@@ -94,7 +94,7 @@ def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool
     is_complete = True
     if charm.unit.is_leader():
         accesses = read_accesses(charm)
-        relations = client_relation.existing(charm)
+        relations = client_relation.existing_relations(charm)
         if serves:
             is_complete = _assign_databases(charm, relations, accesses, status)
             db_cluster.write(peers, {PEER_KEY: msgspec.json.encode(accesses).decode() if accesses else ""})
@@ -112,7 +112,7 @@ def sync(charm: ops.CharmBase, facts: Facts, status: HookStatus, *, serves: bool
 def write_grants(charm: ops.CharmBase, facts: Facts, status: HookStatus) -> None:
     """Give the related applications access to this unit's controllerd. Call this before the node can join and vote."""
     if facts.relation is not None and not facts.problem:
-        with status.going_on_after_a_failed_write():
+        with status.report_disk_errors():
             _write_grants(list(accesses_in_force(charm).values()), facts.options.application_mib)
 
 
@@ -193,7 +193,7 @@ def read_requests(model: ops.Model, relations: Sequence[ops.Relation], accesses:
         except ops.ModelError as error:
             requests.unreadable[relation] = error
     if any(not requester.current for requester in requests.requesters):
-        requests.going.update(_find_leaving_databases(relations, accesses))
+        requests.being_removed.update(_find_leaving_databases(relations, accesses))
     return requests
 
 

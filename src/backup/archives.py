@@ -46,7 +46,7 @@ class ListedBackup(msgspec.Struct, frozen=True):
     s3: bool
 
 
-def make(unit: str, say: Callable[[str], None], *, keep: int = 0) -> NewBackup:
+def create(unit: str, say: Callable[[str], None], *, keep: int = 0) -> NewBackup:
     """Back up all databases to a new file, copy it to S3, and record the outcome for the unit status. Raises Failure.
 
     A non-zero `keep` marks a scheduled backup, after which only the newest `keep` scheduled backups are kept.
@@ -86,11 +86,11 @@ def _create_and_upload(unit: str, log: Callable[[str], None], keep: int) -> NewB
     except Failure as error:
         problem = "an old copy could not be deleted from S3" if s3_url else "it could not be uploaded to S3"
         raise Failure(f"{file} was created, but {problem}: {error}") from error
-    due_times.made()
+    due_times.record_success()
     return NewBackup(file, len(manifest["databases"]), file.stat().st_size, s3_url)
 
 
-def listed() -> tuple[list[ListedBackup], str]:
+def list_all() -> tuple[list[ListedBackup], str]:
     """Return all backups, newest first, and the error from listing the S3 bucket ("" if there was none)."""
     local = _local_sizes()
     in_s3 = dict[str, int]()
@@ -110,7 +110,7 @@ def listed() -> tuple[list[ListedBackup], str]:
     return backups, problem
 
 
-def fetched(file: str) -> str:
+def fetch(file: str) -> str:
     """Return the local path of the named backup, downloading it from S3 if necessary. Raises Failure.
 
     If `file` is not a backup's name (a path, for example), return it unchanged.
@@ -140,7 +140,7 @@ def _open_bucket() -> contextlib.AbstractContextManager[s3.Bucket | None]:
         raise Failure(access.problem)
     from backup import s3
 
-    return s3.opened(access)
+    return s3.open_bucket(access)
 
 
 @contextlib.contextmanager

@@ -20,7 +20,7 @@ def sync(calendar: str) -> None:
         backup_times.write(paths.STATE_DIR, msgspec.structs.replace(times, calendar=calendar, due=due))
 
 
-def made() -> None:
+def record_success() -> None:
     """Record that a backup has just succeeded, and when the next one is due."""
     now = datetime.datetime.now(datetime.UTC)
     times = backup_times.read(paths.STATE_DIR)

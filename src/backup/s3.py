@@ -32,7 +32,7 @@ for chatty in ("boto3", "botocore", "s3transfer", "urllib3"):
 
 
 @contextlib.contextmanager
-def opened(access: Access, *, in_hook: bool = False) -> Iterator[Bucket]:
+def open_bucket(access: Access, *, in_hook: bool = False) -> Iterator[Bucket]:
     """Open the bucket. Any error in the block is raised as Failure, with the keys redacted from the message.
 
     With `in_hook`, requests have a short timeout and are not retried.
@@ -144,7 +144,7 @@ class Bucket:
     def delete(self, name: str) -> None:
         self._client.delete_object(Bucket=self._name, Key=self._prefix + name)
 
-    def try_out(self, name: str) -> None:
+    def check_permissions(self, name: str) -> None:
         """Check the permissions by listing the prefix, then writing and deleting an empty file."""
         self._client.list_objects_v2(Bucket=self._name, Prefix=self._prefix, MaxKeys=1)
         self._client.put_object(Bucket=self._name, Key=self._prefix + name, Body=b"", **self._upload_args)

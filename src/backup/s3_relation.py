@@ -77,8 +77,8 @@ def _try_out(access: Access, unit: str) -> str:
     from backup import s3
 
     try:
-        with s3.opened(access, in_hook=True) as bucket:
-            bucket.try_out(f".probe-{unit.replace('/', '-')}")
+        with s3.open_bucket(access, in_hook=True) as bucket:
+            bucket.check_permissions(f".probe-{unit.replace('/', '-')}")
     except Failure as error:
         return str(error)
     return ""

@@ -21,7 +21,7 @@ POLL_SECONDS = 60.0
 _POLL_SECONDS = 1.0
 
 
-def leads(seconds: float) -> bool:
+def is_database_leader(seconds: float) -> bool:
     """Return whether this unit's node is the database leader now, or becomes the leader within `seconds`.
 
     Raises Failure if there is no leader at the end.
@@ -44,11 +44,11 @@ def leads(seconds: float) -> bool:
 def main(unit: str, keep: int) -> int:
     """Make a backup if this unit's node is the database leader. Return the exit code."""
     try:
-        if not leads(POLL_SECONDS):
+        if not is_database_leader(POLL_SECONDS):
             last_backup.forget()
             print("skipping the backup: another unit is making it, or controllerd was stopped on purpose")
             return 0
-        saved = archives.make(unit, print, keep=keep)
+        saved = archives.create(unit, print, keep=keep)
     except Failure as error:
         last_backup.remember(str(error))
         print(f"backup failed: {error}", file=sys.stderr)

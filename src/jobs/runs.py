@@ -44,7 +44,7 @@ def wait_until_finished(show: Callable[[str], None]) -> None:
         time.sleep(POLL_SECONDS)
 
 
-def delay_a_stop() -> bool:
+def are_delaying_shutdown() -> bool:
     """Return whether controllerd has received SIGTERM and is waiting for a run to finish.
 
     In this state, systemd no longer reports the service as running.
@@ -53,7 +53,7 @@ def delay_a_stop() -> bool:
     return state.is_stopping and state.reason is not None
 
 
-def in_cluster(units: Mapping[str, str]) -> str | None:
+def describe_in_progress(units: Mapping[str, str]) -> str | None:
     """Describe the scheduled runs in progress on all units, if any. `units` maps controller ids to unit names."""
     try:
         response = control_client.ask(paths.STATE_DIR, "POST", "/jobs", {})

@@ -10,7 +10,9 @@ SCRAPE = "metrics-endpoint"
 _LOOPBACK = "127.0.0.1"
 
 
-def wanted(model: ops.Model, port: int | None, in_force: MetricsEndpoint | None) -> MetricsEndpoint | None:
+def choose_metrics_endpoint(
+    model: ops.Model, port: int | None, in_force: MetricsEndpoint | None
+) -> MetricsEndpoint | None:
     """Return the endpoint on which to serve metrics, or None if they are disabled (`port` is 0).
 
     If the option is invalid (`port` is None) or network-get fails, keep the current endpoint, `in_force`.

@@ -14,8 +14,8 @@ one at a time, in controller id order. Each unit publishes in its databag which 
 - When its turn comes, the unit still waits until the cluster can spare its node. Three voters must be responding (fewer
   if fewer members are), and the voters on other units must form a quorum. This wait also ends at the deadline.
 - A unit that is not in a cluster does not wait.
-- If controllerd has been unresponsive or leaderless for `UNWELL_SECONDS`, the unit restarts it out of turn, because a
-  restart may help. If the operator has requested pauses, only the first unit does this.
+- If controllerd has been unresponsive or leaderless for `LEADERLESS_SECONDS`, the unit restarts it out of turn, because
+  a restart may help. If the operator has requested pauses, only the first unit does this.
 
 Conflicts are still possible: after the deadline or without a quorum, two units may restart at the same time.
 """
@@ -35,17 +35,17 @@ from dbaccessor.support import natural_order
 DEADLINE_SECONDS = 600.0
 # A controllerd that has been unresponsive or leaderless for this long is restarted out of turn. An election or another
 # member's restart takes less time.
-UNWELL_SECONDS = 10.0
-# How long one hook waits for the restart to become possible. This must exceed UNWELL_SECONDS, because each hook
+LEADERLESS_SECONDS = 10.0
+# How long one hook waits for the restart to become possible. This must exceed LEADERLESS_SECONDS, because each hook
 # counts those seconds from zero.
 TIMEOUT_SECONDS = 15.0
 
 
 @dataclass(frozen=True)
 class View:
-    """The input to `decide`. `unwell_seconds` is how long controllerd has been unresponsive or leaderless.
+    """The input to `decide`. `leaderless_seconds` is how long controllerd has been unresponsive or leaderless.
 
-    `peers` are the other units, except leaving ones. `pause` is the `pause-after-unit-refresh` option. `resumes` is
+    `peers` are the other units, except leaving ones. `pause` is the `pause-after-unit-refresh` option. `resume` is
     true during the `resume-refresh` action, and afterwards while a scheduled run delays the restart.
     """
 
@@ -53,10 +53,10 @@ class View:
     code: str
     due_seconds: float
     status: Status | None
-    unwell_seconds: float = 0.0
+    leaderless_seconds: float = 0.0
     peers: Mapping[str, UnitBag] = field(default_factory=dict[str, UnitBag])
     pause: str = "none"
-    resumes: bool = False
+    resume: bool = False
 
     @property
     def expired(self) -> bool:
@@ -73,12 +73,12 @@ class Restart:
 class Wait:
     """This unit must not restart yet.
 
-    - `soon`: this hook should poll, because the wait may end within seconds and depends on no other unit's hook
+    - `should_poll`: this hook should poll, because the wait may end within seconds and depends on no other unit's hook
     - `unlimited`: the wait has no deadline
     """
 
     reason: str
-    soon: bool = False
+    should_poll: bool = False
     unlimited: bool = False
 
 
@@ -97,9 +97,9 @@ def decide(view: View) -> Restart | Wait | Pause:
     earlier = _units_before_pause(view)
     if cluster is None or cluster.leader is None:
         symptom = "no leader" if cluster is not None else "no response from controllerd"
-        if view.unwell_seconds >= UNWELL_SECONDS and not earlier:
+        if view.leaderless_seconds >= LEADERLESS_SECONDS and not earlier:
             return Restart(f"{symptom}, so a restart may help")
-        return Wait(symptom, soon=True)
+        return Wait(symptom, should_poll=True)
     if not any(member.here for member in cluster.members):
         return Restart("this unit is not a member of the cluster")
     if wait := _check_earlier_units(view, cluster):
@@ -107,14 +107,14 @@ def decide(view: View) -> Restart | Wait | Pause:
     if earlier:
         return Pause(next((unit for unit in earlier[::-1] if view.peers[unit].serves_with == view.code), earlier[-1]))
     if problem := cluster.restart_problem():
-        return Restart(f"{problem}, but the deadline has passed") if view.expired else Wait(problem, soon=True)
+        return Restart(f"{problem}, but the deadline has passed") if view.expired else Wait(problem, should_poll=True)
     return Restart("it is this unit's turn")
 
 
 def _units_before_pause(view: View) -> list[str]:
     """Return the units that restart before this one, in order; [] if pauses are off or the operator has resumed."""
     was_resumed = view.pause == "first" and any(bag.resumed == view.code for bag in view.peers.values())
-    if view.pause == "none" or view.resumes or was_resumed:
+    if view.pause == "none" or view.resume or was_resumed:
         return []
     own_rank = natural_order.key(view.controller_id)
     ranks = {unit: natural_order.key(bag.controller_id) for unit, bag in view.peers.items() if bag.controller_id}

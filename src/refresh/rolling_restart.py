@@ -24,10 +24,10 @@ logger = logging.getLogger(__name__)
 POLL_SECONDS = 0.2
 
 
-def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bool = False) -> bool:
+def may_restart_now(unit: ops.Unit, facts: Facts, report: HookStatus, *, resume: bool = False) -> bool:
     """Return whether this hook may perform the pending restart. Polls briefly if that may soon become true.
 
-    `resumes` means that an operator has approved this restart, so the refresh does not pause before it.
+    `resume` means that an operator has approved this restart, so the refresh does not pause before it.
 
     A scheduled run delays the restart. When the run ends, controllerd requests a hook, which checks the quorum again.
     """
@@ -38,51 +38,51 @@ def is_its_turn(unit: ops.Unit, facts: Facts, report: HookStatus, *, resumes: bo
     view = restarts.View(
         facts.controller_id,
         workload.installed_code(),
-        workload.due_seconds() or 0.0,
+        workload.restart_pending_seconds() or 0.0,
         None,
         peers={name: bag for name, bag in peers.items() if name not in leaving},
         pause=facts.options.pause,
-        resumes=resumes or facts.own.resumed == workload.installed_code(),
+        resume=resume or facts.own.resumed == workload.installed_code(),
     )
-    started_at = unwell_since = time.monotonic()
+    started_at = leaderless_since = time.monotonic()
     last_reason = ""
     while True:
         status = control_socket.status(paths.STATE_DIR)
         now = time.monotonic()
         if status is not None and status.cluster is not None and status.cluster.leader is not None:
-            unwell_since = now
-        if status is not None and workload.is_taken_back(status.code):
+            leaderless_since = now
+        if status is not None and workload.is_refresh_rolled_back(status.code):
             logger.info("the refresh was rolled back before controllerd restarted")
-            workload.settle()
+            workload.clear_pending_restart()
             return False
-        match restarts.decide(dataclasses.replace(view, status=status, unwell_seconds=now - unwell_since)):
+        match restarts.decide(dataclasses.replace(view, status=status, leaderless_seconds=now - leaderless_since)):
             case restarts.Restart(reason):
-                if resumes and facts.relation is not None:
+                if resume and facts.relation is not None:
                     facts.relation.data[unit][db_cluster.RESUMED] = view.code
                 if status is not None and status.code == view.code != "":
                     logger.info("controllerd has already restarted and is running the new code")
-                    workload.settle()
+                    workload.clear_pending_restart()
                     return False
                 if status is not None and (drain_reason := runs.drain(planned_stop.REFRESH_SECONDS)) is not None:
                     if not view.expired:
                         # Waiting for the run must not use up the deadline that protects the quorum.
-                        workload.stop_count()
+                        workload.pause_restart_timer()
                     report.add(ops.WaitingStatus(f"restart pending: {drain_reason}"))
                     return False
                 logger.info("restarting to apply new code or options: %s", reason)
                 return True
             case restarts.Pause(after):
-                workload.stop_count()
+                workload.pause_restart_timer()
                 resume_command = f"juju run {unit.name} resume-refresh"
                 report.add(ops.BlockedStatus(f"restart pending: paused after {after}; to continue: {resume_command}"))
                 return False
-            case restarts.Wait(reason, soon, unlimited):
+            case restarts.Wait(reason, should_poll, unlimited):
                 if unlimited:
-                    workload.stop_count()
+                    workload.pause_restart_timer()
                 else:
-                    workload.start_count()
+                    workload.resume_restart_timer()
                 pending_status = ops.WaitingStatus(f"restart pending: {reason}")
-                if not soon or now - started_at >= restarts.TIMEOUT_SECONDS:
+                if not should_poll or now - started_at >= restarts.TIMEOUT_SECONDS:
                     report.add(pending_status)
                     return False
                 if reason != last_reason:

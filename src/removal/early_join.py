@@ -27,7 +27,7 @@ def provisional_address(facts: Facts, app: AppBag, address: str) -> str | None:
     A unit that is already using a provisional address keeps it after the leaving units are gone, because it may be the
     only member.
     """
-    is_in_use = facts.on_disk is not None and facts.on_disk.provisional_address is not None
+    is_in_use = facts.conf_on_disk is not None and facts.conf_on_disk.provisional_address is not None
     is_listed = facts.controller_id in (*app.addresses, *app.departed) or address in app.addresses.values()
     return address if address and not is_listed and (is_in_use or _has_leaving_member(facts)) else None
 

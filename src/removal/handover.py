@@ -30,12 +30,12 @@ DEADLINE_SECONDS = 1800.0
 POLL_SECONDS = 1.0
 
 
-class Unfinished(Exception):
+class RemovalBlocked(Exception):
     """The unit must not be removed yet, so the hook has to fail. The message gives the reason and the remedy."""
 
 
 def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[[], None]) -> None:
-    """Block until the node has left the cluster, or the unit can safely be removed anyway. Raises Unfinished.
+    """Block until the node has left the cluster, or the unit can safely be removed anyway. Raises RemovalBlocked.
 
     `relation` is the peer relation, or None to ask the model for it. `revive` starts controllerd if it is stopped.
     """
@@ -48,24 +48,24 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         view = _read_view(charm.unit.name, app, refusal)
         disk = hook_facts.identity()
         is_outside_cluster = not disk.cluster_uuid or disk.has_left
-        may_leave = is_outside_cluster or last_copy.may_go(view) or last_copy.has_successor(view)
+        may_leave = is_outside_cluster or last_copy.can_leave(view) or last_copy.has_successor(view)
         drain_reason = runs.drain() if may_leave else None
         if may_leave and drain_reason is None:
             has_left, refusal = control_socket.leave(paths.STATE_DIR)
             logger.info("this unit %s", refusal)
-            if has_left or is_outside_cluster or last_copy.may_go(view := _read_view(charm.unit.name, app, refusal)):
+            if has_left or is_outside_cluster or last_copy.can_leave(view := _read_view(charm.unit.name, app, refusal)):
                 return
         status = unit_status.one_line(
             ops.MaintenanceStatus(f"will leave the cluster after {drain_reason}")
             if drain_reason
-            else last_copy.holding(view)
+            else last_copy.waiting_status(view)
         )
         if status != last_status:
             logger.info("unit status: %s", status.message)
             charm.unit.status = last_status = status  # Juju shows this immediately.
         # The deadline doesn't apply while waiting for a run, which has its own time limit.
         if drain_reason is None and time.monotonic() >= deadline:
-            raise Unfinished(f"{charm.unit.name} {status.message}")
+            raise RemovalBlocked(f"{charm.unit.name} {status.message}")
         time.sleep(POLL_SECONDS)
 
 
@@ -81,6 +81,6 @@ def _read_app_bag(charm: ops.CharmBase, relation: ops.Relation | None) -> db_clu
     try:
         relation = relation or charm.model.get_relation(db_cluster.ENDPOINT)
         return db_cluster.AppBag.parse(relation.data[charm.app] if relation else {})
-    except (ops.ModelError, db_cluster.BadBag) as error:
+    except (ops.ModelError, db_cluster.InvalidDatabag) as error:
         logger.warning("the application databag cannot be read: %s", error)
         return db_cluster.AppBag()

@@ -57,7 +57,7 @@ class View:
         return cluster.members if cluster is not None and cluster.leader is not None else ()
 
 
-def may_go(view: View) -> bool:
+def can_leave(view: View) -> bool:
     """Return whether the unit can safely be removed even if its node cannot leave the cluster."""
     if view.goal is None:
         return False
@@ -80,7 +80,7 @@ def has_successor(view: View) -> bool:
     return any(member.answers and member.controller_id in view.staying for member in view.members)
 
 
-def holding(view: View) -> ops.StatusBase:
+def waiting_status(view: View) -> ops.StatusBase:
     """Return the status of a unit that must not be removed yet, with what it is waiting for and the remedy."""
     status_class: type[ops.WaitingStatus | ops.BlockedStatus] = ops.BlockedStatus
     if view.goal is None:

@@ -42,13 +42,13 @@ def take_over(model: ops.Model, facts: Facts) -> Facts:
     storage_names = {**_read_json(_STORAGES, dict[str, str]), **facts.app.storages}
     files.replace(paths.STATE_DIR / _STORAGES, msgspec.json.encode(storage_names))
     own_bag = dataclasses.replace(facts.own, storage=model.storages[storage.NAME][0].full_id)
-    is_ours = facts.app.cluster_uuid in ("", facts.disk.cluster_uuid)
-    if not own_bag.controller_id and facts.disk.cluster_uuid and is_ours:
+    is_ours = facts.app.cluster_uuid in ("", facts.node_identity.cluster_uuid)
+    if not own_bag.controller_id and facts.node_identity.cluster_uuid and is_ours:
         member_ids = {k.controller_id for k in _read_json("members.json", Members).known if not k.dropped}
         own_bag = dataclasses.replace(
             own_bag, former_members=tuple(natural_order.sort({facts.controller_id, *member_ids}))
         )
-    if not (reason := objection(facts)):
+    if not (reason := reason_to_reject(facts)):
         return dataclasses.replace(facts, own=own_bag)
     workload.stop()
     storage.forget_settings(paths.STATE_DIR)
@@ -59,25 +59,27 @@ def take_over(model: ops.Model, facts: Facts) -> Facts:
             entry.rename(target / entry.name)
     logger.warning("not using the data found in the storage; moved it to %s: %s", target, reason)
     # Keep publishing the cluster UUID. Otherwise, the leader could bootstrap another cluster.
-    disk = hook_facts.Identity(facts.disk.cluster_uuid if is_ours else "")
+    disk = hook_facts.Identity(facts.node_identity.cluster_uuid if is_ours else "")
     own_bag = UnitBag(address=own_bag.address, storage=own_bag.storage, former_members=own_bag.former_members)
-    return dataclasses.replace(facts, on_disk=None, disk=disk, own=own_bag, node_state="")
+    return dataclasses.replace(facts, conf_on_disk=None, node_identity=disk, own=own_bag, node_state="")
 
 
-def objection(facts: Facts) -> str | None:
+def reason_to_reject(facts: Facts) -> str | None:
     """Return why this unit must not continue as the controller whose data is on its volume, or None if it may. Pure."""
-    controller_id = facts.own.controller_id or (facts.on_disk.controller_id if facts.on_disk is not None else "")
+    controller_id = facts.own.controller_id or (
+        facts.conf_on_disk.controller_id if facts.conf_on_disk is not None else ""
+    )
     owner = facts.app.units.get(controller_id, facts.unit)
     if controller_id in facts.app.departed:
         return f"controller {controller_id} has departed permanently"
-    if facts.disk.has_left and facts.app.cluster_uuid:
+    if facts.node_identity.has_left and facts.app.cluster_uuid:
         return f"controller {controller_id} has left the cluster"
     if facts.own.controller_id:
         return None
     if owner != facts.unit and facts.goal is not None and owner in facts.goal.alive:
         return f"controller {controller_id} belongs to {owner}"
-    if facts.app.cluster_uuid and facts.disk.cluster_uuid not in ("", facts.app.cluster_uuid):
-        return f"it belongs to another cluster, {facts.disk.cluster_uuid}"
+    if facts.app.cluster_uuid and facts.node_identity.cluster_uuid not in ("", facts.app.cluster_uuid):
+        return f"it belongs to another cluster, {facts.node_identity.cluster_uuid}"
     return None
 
 
@@ -107,7 +109,7 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
         for i in awaited_ids
         if (name := storage_names.get(i, f"<storage of controller {i}>")) not in facts.app.storages.values()
     ]
-    is_member = bool(facts.disk.state)
+    is_member = bool(facts.node_identity.state)
     if not needed_storages or (is_member and (cluster is None or cluster.health != "no-quorum")):
         return None
     attach = f"juju add-unit {facts.unit.rpartition('/')[0]} --attach-storage {' or '.join(needed_storages)}"

@@ -69,7 +69,7 @@ def sync(
     request = _ensure_request(directory, names, installed, now)
     if request is None:
         return "the API is using its own certificate until controllerd reports the API addresses"
-    tls_relation.ask(charm, request.request)
+    tls_relation.publish_request(charm, request.request)
     problem = _install(charm, answers, request, pki, installed, now)
     if not problem:
         return None
@@ -135,7 +135,7 @@ def _install(
     hint = f"see `juju status {answers.app}`"
     if answers.problem:
         return f"{answers.problem}; {hint}"
-    signed = answers.to(request.request)
+    signed = answers.certificate_for(request.request)
     if signed is None or signed.revoked:
         if installed.request == digest(request.request):
             logger.warning("%s has withdrawn the API certificate", answers.app)

@@ -26,9 +26,9 @@ _REQUEST = "request.pem"
 
 @dataclass(frozen=True)
 class Installed:
-    """The result of `install`. `uses` is the digest of the certificate in use, and `waiting` is a status message."""
+    """The result of `install`. `certificate_digest` is that of the certificate in use. `waiting` is a status."""
 
-    uses: str = ""
+    certificate_digest: str = ""
     changed: bool = False
     waiting: str = ""
 

@@ -91,7 +91,7 @@ class CertificateRequest:
     """The certificate fields of a unit databag: the request, and the digest of the certificate in use."""
 
     request: str
-    uses: str = ""
+    certificate_digest: str = ""
 
 
 def digest(text: str) -> str:
@@ -99,7 +99,9 @@ def digest(text: str) -> str:
     return sha256(text.encode()).hexdigest()[:16]
 
 
-def settle(pki: PublishedCertificates, units: Mapping[str, CertificateRequest | None]) -> PublishedCertificates:
+def retire_old_authorities(
+    pki: PublishedCertificates, units: Mapping[str, CertificateRequest | None]
+) -> PublishedCertificates:
     """Retire the old CAs once all controllers report that they use a certificate from the current CA.
 
     `units` contains every controller that is not leaving, with None if the leader cannot see its unit databag.
@@ -110,13 +112,13 @@ def settle(pki: PublishedCertificates, units: Mapping[str, CertificateRequest | 
         issued = pki.issued.get(controller_id)
         if issued is None or applicant is None or issued.authority != pki.authority:
             return pki
-        if applicant.uses != digest(issued.certificate):
+        if applicant.certificate_digest != digest(issued.certificate):
             return pki
     retired = (*pki.trusted[1:], *(c for c in pki.retired if c not in pki.trusted))
     return msgspec.structs.replace(pki, trusted=pki.trusted[:1], retired=retired[:MAX_AUTHORITIES])
 
 
-def against_rotation(pki: PublishedCertificates) -> str | None:
+def rotation_problem(pki: PublishedCertificates) -> str | None:
     """Return the reason why the CA cannot be rotated now, or None if it can."""
     if not pki.authority:
         return "the cluster has no CA yet: wait for the first certificates to be issued"
@@ -128,12 +130,12 @@ def against_rotation(pki: PublishedCertificates) -> str | None:
     return None
 
 
-def expired(pki: PublishedCertificates) -> PublishedCertificates:
+def with_rotation_due(pki: PublishedCertificates) -> PublishedCertificates:
     """Return a copy of `pki` in which the CA is due for renewal. Publishing it forces a rotation."""
     return msgspec.structs.replace(pki, renew="")
 
 
-def due(
+def signing_reasons(
     pki: PublishedCertificates,
     units: Mapping[str, CertificateRequest | None],
     departed: Collection[str],

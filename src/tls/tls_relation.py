@@ -53,7 +53,7 @@ class Answers:
     refusals: tuple[Refusal, ...] = ()
     problem: str = ""
 
-    def to(self, request: str) -> Signed | None:
+    def certificate_for(self, request: str) -> Signed | None:
         """Return the certificate for this request, or None if there is none."""
         return next((s for s in self.signed if _is_same_pem(s.certificate_signing_request, request)), None)
 
@@ -92,7 +92,7 @@ def parse(app: str, bag: Mapping[str, str]) -> Answers:
         return Answers(app, problem=f"the data published by {app} cannot be read ({error})")
 
 
-def ask(charm: ops.CharmBase, request: str) -> None:
+def publish_request(charm: ops.CharmBase, request: str) -> None:
     """Publish this unit's only request. The CA drops the certificates for earlier requests."""
     if (relation := _find_relation(charm)) is None:
         return

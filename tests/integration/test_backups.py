@@ -23,7 +23,7 @@ def test_a_backup_in_s3_is_listed_and_restored_by_a_new_application(deployment: 
 
     with s3_server.running(tmp_path) as server, s3_server.serving(s3_server.Tunnel, this_machine) as proxy:
         proxy.tunnels = 0
-        with s3.opened(s3_settings.parse({**server, "bucket": "backups"}, {})) as bucket:
+        with s3.open_bucket(s3_settings.parse({**server, "bucket": "backups"}, {})) as bucket:
             bucket._client.create_bucket(Bucket="backups")
         juju.model_config({"juju-https-proxy": proxy.url})
         keys = juju.add_secret("s3-keys", {name: server[name] for name in ("access-key", "secret-key")})

@@ -104,7 +104,9 @@ class OnLoopback:
         return ["setpriv", "--pdeathsig", "KILL", "--", *command]
 
     def units(self) -> dict[str, Unit]:
-        statuses = {unit: unit_status.of_node(control_socket.status(self.state_dir(unit))) for unit in self._addresses}
+        statuses = {
+            unit: unit_status.from_node(control_socket.status(self.state_dir(unit))) for unit in self._addresses
+        }
         return {unit: Unit(status.name, status.message, self._addresses[unit]) for unit, status in statuses.items()}
 
     def start_problem(self) -> str | None:

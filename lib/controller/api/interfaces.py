@@ -71,14 +71,14 @@ _MAX_BYTES = 1 << 16
 class Interface:
     """A network interface. `addresses` are the ones that can currently be dialled.
 
-    `passing` maps each transient IP address to the reason why it may move, expire or be unreachable. `bridges` is
-    "guests" for a bridge that connects only this machine's guests, "machines" for one that also connects other
-    machines, and None if the interface is not a bridge.
+    `temporary_reasons` maps each transient IP address to the reason why it may move, expire or be unreachable.
+    `bridges` is "guests" for a bridge that connects only this machine's guests, "machines" for one that also connects
+    other machines, and None if the interface is not a bridge.
     """
 
     name: str
     addresses: tuple[InterfaceAddress, ...]
-    passing: Mapping[str, str] = field(default_factory=dict[str, str])
+    temporary_reasons: Mapping[str, str] = field(default_factory=dict[str, str])
     bridges: Literal["guests", "machines"] | None = None
     is_virtual_router: bool = False
 
@@ -88,7 +88,7 @@ class Interface:
         return self.bridges == "guests" if self.bridges else _BRIDGE.fullmatch(self.name) is not None
 
     @property
-    def everywhere(self) -> str | None:
+    def duplicate_reason(self) -> str | None:
         """The reason why other machines have this interface's addresses too, or None if nothing suggests they do."""
         if self.is_container_bridge:
             return "on a bridge inside this machine" if self.bridges else "in a container network"
@@ -148,7 +148,7 @@ def _build_interface(link: _Link, flagged: list[tuple[InterfaceAddress, str]], *
 
 def reachable_addresses(interfaces: Iterable[Interface]) -> tuple[str, ...]:
     """Return the addresses at which other machines can dial this one, sorted."""
-    addresses = {str(a.ip) for i in interfaces if not i.everywhere for a in i.addresses}
+    addresses = {str(a.ip) for i in interfaces if not i.duplicate_reason for a in i.addresses}
     return tuple(sorted(address for address in addresses if scopes.can_be_dialled(address)))
 
 

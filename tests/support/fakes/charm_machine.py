@@ -251,7 +251,7 @@ class Machine:
         monkeypatch.setattr(workload, "ask_for_hook", self._ask_for_hook)
         monkeypatch.setattr(control_socket, "SERVING_TIMEOUT_SECONDS", 0.0)
         monkeypatch.setattr(handover, "DEADLINE_SECONDS", 0.0)
-        monkeypatch.setattr(restarts, "UNWELL_SECONDS", 0.0)
+        monkeypatch.setattr(restarts, "LEADERLESS_SECONDS", 0.0)
         monkeypatch.setattr(restarts, "TIMEOUT_SECONDS", 0.0)
 
     @property

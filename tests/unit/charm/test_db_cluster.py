@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from db_cluster import AppBag, BadBag, UnitBag, assigned_id, digest
+from db_cluster import AppBag, InvalidDatabag, UnitBag, assigned_id, digest
 from dbaccessor.conf import ManagementSpace
 from dbaccessor.state.identity import DbState
 from options import Ports
@@ -126,13 +126,13 @@ def test_a_db_state_with_keys_of_a_later_version_is_read():
 
 
 def test_an_app_bag_of_a_newer_schema_is_refused_with_the_remedy():
-    with pytest.raises(BadBag, match="refresh this unit"):
+    with pytest.raises(InvalidDatabag, match="refresh this unit"):
         AppBag.parse({"schema": "2", "generation": "1"})
 
 
 @pytest.mark.parametrize("key", ["db-bind-addresses", "management-space"])
 def test_an_app_bag_with_invalid_json_is_refused(key: str):
-    with pytest.raises(BadBag, match="cannot be read"):
+    with pytest.raises(InvalidDatabag, match="cannot be read"):
         AppBag.parse({key: "{"})
 
 

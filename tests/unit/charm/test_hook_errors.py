@@ -156,7 +156,7 @@ def test_the_stop_hook_of_a_deleted_unit_succeeds_only_without_a_service(monkeyp
 
 
 def test_an_unfinished_handover_fails_the_hook_with_its_reason():
-    unfinished = handover.Unfinished("control/0 has the last copy")
+    unfinished = handover.RemovalBlocked("control/0 has the last copy")
 
     with mock.patch.object(ops, "main", side_effect=unfinished), pytest.raises(SystemExit, match="the last copy"):
         charm.main()

@@ -77,7 +77,7 @@ def test_a_change_that_needs_a_restart_waits_for_its_turn(machine: Machine, chan
 
         machine.run(machine.context.on.config_changed(), dataclasses.replace(given, config=change))
 
-    assert workload.due_seconds() is not None
+    assert workload.restart_pending_seconds() is not None
     assert not any(call.startswith("restart") for call in machine.systemd.calls)
 
 

@@ -28,7 +28,7 @@ def test_a_newer_leader_keeps_the_cluster_and_its_address_map(folder: Path):
     proposal = topology.propose(topology.View(app, units, topology.Goal(frozenset(units))), lambda: "a new cluster")
 
     assert len(app.addresses) == len(units) == 3
-    assert (proposal.app, proposal.map_problem) == (app, "")
+    assert (proposal.app, proposal.incomplete_view_reason) == (app, "")
 
 
 @pytest.mark.parametrize("dying", [{"controller/0", "controller/3"}, set()], ids=["still waiting", "gone"])
@@ -41,7 +41,7 @@ def test_a_newer_leader_continues_a_replacement_that_0_8_0_began(dying: set[str]
 
     assert (pending.app.cluster_uuid, pending.app.departed) == (app.cluster_uuid, ("2",))
     assert pending.app.addresses == {**app.addresses, "6": "10.77.0.18"}
-    assert "controller/4" in pending.map_problem
+    assert "controller/4" in pending.incomplete_view_reason
 
     final = topology.propose(
         topology.View(pending.app, units, topology.Goal(frozenset(units))), lambda: "a new cluster"

@@ -47,11 +47,11 @@ def test_refresh_waits_only_a_limited_time_for_a_held_unit(machine: Machine, sto
 def test_refresh_during_a_hold_takes_effect_on_start(machine: Machine, stopped: testing.State):
     (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 2\n")
     out = machine.run(machine.context.on.upgrade_charm(), stopped)
-    assert workload.due_seconds() is not None
+    assert workload.restart_pending_seconds() is not None
 
     machine.run(machine.context.on.action("start-service"), out)
 
-    assert (machine.systemd.running, workload.due_seconds()) == (True, None)
+    assert (machine.systemd.running, workload.restart_pending_seconds()) == (True, None)
 
 
 def test_start_service_ends_the_hold(machine: Machine, stopped: testing.State):

@@ -42,7 +42,9 @@ def with_slips(rng: random.Random, values: dict) -> dict:
 
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 20))])
 def test_typos_fail_no_hook_and_show_no_key(machine: Machine, seed: int, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(s3.Bucket, "try_out", lambda *_: None)  # boto3 checks the settings, but sends nothing.
+    monkeypatch.setattr(
+        s3.Bucket, "check_permissions", lambda *_: None
+    )  # boto3 checks the settings, but sends nothing.
     rng, endpoints = random.Random(seed), (s3_relation.ENDPOINT, "certificates", "metrics-endpoint", "cos-agent")
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24")
     others = {testing.Relation(name, remote_app_name=name.split("-")[0]) for name in (*endpoints, "controller")}

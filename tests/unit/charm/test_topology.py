@@ -90,7 +90,7 @@ def test_pending_unit_does_not_delay_the_address_of_a_visible_one():
     assert proposal.app.addresses == {**FOUNDED.addresses, "2": U2.address}
     assert proposal.app.units == {**FOUNDED.units, "2": "c/2"}
     assert proposal.app.generation == FOUNDED.generation + 1
-    assert proposal.map_problem == "c/3 not in the relation yet"
+    assert proposal.incomplete_view_reason == "c/3 not in the relation yet"
 
 
 def test_new_generation_names_a_pending_unit_because_it_may_have_joined_early():
@@ -137,7 +137,7 @@ def test_an_unknown_goal_state_leaves_the_map_unchanged():
     proposal = propose(FOUNDED, U0, known=False)
 
     assert proposal.app == FOUNDED
-    assert "goal-state" in proposal.map_problem
+    assert "goal-state" in proposal.incomplete_view_reason
 
 
 def test_a_peer_with_a_newer_schema_leaves_the_map_unchanged():
@@ -164,7 +164,7 @@ def test_dying_unit_stays_in_the_map_and_blocks_no_join():
 
     proposal = propose(before, U0, U1, U2, U3, alive=["c/0", "c/1", "c/3"], dying=["c/2"])
 
-    assert proposal.map_problem == ""
+    assert proposal.incomplete_view_reason == ""
     assert proposal.app.addresses == {**before.addresses, "3": U3.address}
     assert proposal.app.departed == ()
 
@@ -177,7 +177,7 @@ def test_pending_unit_alone_causes_no_new_generation():
     proposal = propose(FOUNDED, U0, U1, alive=["c/0", "c/3"], dying=["c/1"])
 
     assert proposal.app == FOUNDED
-    assert proposal.map_problem == "c/3 not in the relation yet"
+    assert proposal.incomplete_view_reason == "c/3 not in the relation yet"
 
 
 def test_new_unit_may_take_the_address_of_a_dying_unit():
@@ -311,8 +311,8 @@ def test_no_bootstrap_controller_is_chosen_without_an_address():
 def test_bootstrap_controller_is_used_only_after_it_was_read_back():
     proposal = propose(AppBag(), U0)
 
-    assert not proposal.acts_on(AppBag())
-    assert proposal.acts_on(proposal.app)
+    assert not proposal.may_render_after(AppBag())
+    assert proposal.may_render_after(proposal.app)
 
 
 def test_bootstrap_controller_is_kept_while_its_unit_exists():
@@ -333,7 +333,7 @@ def test_departed_bootstrap_controller_is_replaced_with_a_new_cluster_uuid():
     proposal = propose(FOUNDING, U1)
 
     assert (proposal.app.cluster_uuid, proposal.app.bootstrap_controller) == ("u-new", "1")
-    assert not proposal.acts_on(FOUNDING)
+    assert not proposal.may_render_after(FOUNDING)
 
 
 def test_departed_bootstrap_controller_is_kept_while_a_unit_is_unseen():

@@ -44,11 +44,11 @@ LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quoru
     ],
 )
 def test_of_node_shows_the_node_status_from_controllerd(status: Status | None, shown: ops.StatusBase):
-    assert unit_status.of_node(status) == shown
+    assert unit_status.from_node(status) == shown
 
 
 def test_of_node_warns_of_a_libdqlite_that_corrupts_data():
-    shown = unit_status.of_node(replaced(said(LEADER), dqlite_version="1.18.0"))
+    shown = unit_status.from_node(replaced(said(LEADER), dqlite_version="1.18.0"))
 
     assert isinstance(shown, ops.ActiveStatus)
     assert has_facts(shown.message, LEADER.text, "can corrupt stored data", "hactl status")
@@ -68,7 +68,7 @@ def test_of_node_warns_of_a_libdqlite_that_corrupts_data():
     ],
 )
 def test_of_cluster_shows_the_cluster_status_from_controllerd(status: Status | None, notes: str, shown: ops.StatusBase):
-    assert unit_status.of_cluster(status, notes) == shown
+    assert unit_status.application_status(status, notes) == shown
 
 
 def test_action_results_are_flat_text_with_valid_juju_keys():
@@ -93,7 +93,7 @@ def test_an_lxd_error_points_to_hactl_status_before_juju_truncates_it():
     line = Line("active", f"degraded: {problem}")
     status = Mock(cluster=Cluster(problem=problem, advice=PROVIDER_ADVICE), headline=Headline(line, line))
 
-    assert unit_status.of_cluster(status).message == f"degraded: see `hactl status`: {problem}"
+    assert unit_status.application_status(status).message == f"degraded: see `hactl status`: {problem}"
 
 
 @pytest.mark.parametrize("count", [2, 3])
@@ -101,7 +101,7 @@ def test_of_cluster_advises_more_units_only_if_juju_has_fewer_than_three(count: 
     advice = "not HA: may lose 0; add units until there are three"
     status = replaced(said(LEADER, Line("active", f"1 voter; {advice}")), cluster=replaced(HEALTHY, advice=advice))
 
-    message = unit_status.of_cluster(status, units=[f"c/{n}" for n in range(count)]).message
+    message = unit_status.application_status(status, units=[f"c/{n}" for n in range(count)]).message
 
     assert message.startswith("1 voter; not HA")
     assert ("add units" in message) == (count < 3)

@@ -33,7 +33,7 @@ def changed(candidates):
     ),
     Change(
         "the charm acts on a founder whose name was never committed",
-        "topology:Proposal.acts_on",
+        "topology:Proposal.may_render_after",
         "lambda self, committed: True",
         "tests/unit/charm/test_topology.py::test_bootstrap_controller_is_used_only_after_it_was_read_back",
     ),

@@ -29,7 +29,7 @@ CHANGES = (
     ),
     Change(
         "the wait for a scheduled run uses up the time for which a refresh protects the quorum",
-        "workload:stop_count",
+        "workload:pause_restart_timer",
         "lambda: None",
         "tests/unit/charm/refresh/test_refresh_hooks.py::test_quorum_is_checked_again_after_a_scheduled_run",
     ),

@@ -5,7 +5,7 @@ from mutation.change import Change
 CHANGES = (
     Change(
         "a unit with the last copy goes although another unit stays",
-        "removal.last_copy:may_go",
+        "removal.last_copy:can_leave",
         "lambda view: True",
         "tests/unit/charm/removal/test_last_copy.py::test_stop_fails_at_its_deadline_and_leaves_controllerd_running",
     ),

@@ -188,26 +188,26 @@ def test_choose_returns_only_local_cloud_addresses_of_the_binding(addresses: lis
 
 
 def test_the_first_unique_address_is_shared():
-    assert bind_address.share(bind_address.choose([ETH0]), "") == "10.0.0.4"
+    assert bind_address.address_to_publish(bind_address.choose([ETH0]), "") == "10.0.0.4"
 
 
 @pytest.mark.parametrize("choice", [None, bind_address.choose([]), bind_address.choose([PUBLIC])])
 @pytest.mark.parametrize("shared", ["", "10.0.0.4"])
 def test_shared_address_is_unchanged_without_a_unique_address(choice: bind_address.Choice | None, shared: str):
-    assert bind_address.share(choice, shared) == shared
+    assert bind_address.address_to_publish(choice, shared) == shared
 
 
 def test_shared_address_stays_when_a_second_interface_appears():
     both = bind_address.choose([ETH0, ETH1])
 
-    assert bind_address.share(both, "10.0.9.4") == "10.0.9.4"
+    assert bind_address.address_to_publish(both, "10.0.9.4") == "10.0.9.4"
 
 
 def test_shared_ipv6_address_stays_when_ipv4_appears():
     choice = bind_address.choose([Candidate("fd00::4", "eth0", "fd00::/64"), ETH0], "fd00::4")
 
-    assert bind_address.share(choice, "fd00::4") == "fd00::4"
+    assert bind_address.address_to_publish(choice, "fd00::4") == "fd00::4"
 
 
 def test_a_changed_address_is_shared_whether_a_node_runs_or_not():
-    assert bind_address.share(bind_address.choose([ETH1]), "10.0.0.4") == "10.0.9.4"
+    assert bind_address.address_to_publish(bind_address.choose([ETH1]), "10.0.0.4") == "10.0.9.4"

@@ -54,10 +54,10 @@ def seen(candidate: Candidate, *links: dict, routes: str = "") -> Candidate:
     ],
     ids=["no port", "a container", "a virtual machine"],
 )
-def test_guest_only_bridge_address_is_marked_everywhere(ports: list[object]):
+def test_guest_only_bridge_address_is_marked_as_duplicate(ports: list[object]):
     bridge = dataclasses.replace(CARD, interface="br0")
 
-    assert seen(bridge, link("br0", CARD.address, kind="bridge"), *ports).everywhere
+    assert seen(bridge, link("br0", CARD.address, kind="bridge"), *ports).duplicate_reason
 
 
 @pytest.mark.parametrize(
@@ -76,19 +76,19 @@ def test_bridge_with_a_gateway_is_usable_inside_a_container():
     assert seen(bridge, *links, routes=GATEWAY) == bridge
 
 
-def test_virtual_router_address_is_marked_everywhere():
-    assert seen(CARD, link("vrrp.51", CARD.address, kind="macvlan", mac="00:00:5e:00:01:33")).everywhere
+def test_virtual_router_address_is_marked_as_duplicate():
+    assert seen(CARD, link("vrrp.51", CARD.address, kind="macvlan", mac="00:00:5e:00:01:33")).duplicate_reason
 
 
 @pytest.mark.parametrize("flag", ["secondary", "temporary", "deprecated", "tentative", "dadfailed"])
-def test_kernel_flag_marks_an_address_as_passing(flag: str):
+def test_kernel_flag_marks_an_address_as_temporary(flag: str):
     card = Candidate("fd00::4") if flag == "temporary" else CARD
 
-    assert seen(card, link("eth0", f"{card.address} {flag}")).passing == flag
+    assert seen(card, link("eth0", f"{card.address} {flag}")).temporary_reason == flag
 
 
-def test_address_on_a_down_interface_is_marked_as_passing():
-    assert seen(CARD, link("eth0", CARD.address, up=False)).passing == "down"
+def test_address_on_a_down_interface_is_marked_as_temporary():
+    assert seen(CARD, link("eth0", CARD.address, up=False)).temporary_reason == "down"
 
 
 def test_an_ordinary_address_is_left_as_it_is():
@@ -99,12 +99,12 @@ def test_an_ordinary_address_is_left_as_it_is():
     "name", ["docker0", "lxdbr0", "virbr0", "br-0a1b2c3d4e5f", "cni0", "flannel.1", "fan-252", "kube-ipvs0"]
 )
 def test_well_known_bridge_name_decides_without_kernel_data(name: str):
-    assert LocalAddresses().mark(dataclasses.replace(CARD, interface=name)).everywhere
+    assert LocalAddresses().mark(dataclasses.replace(CARD, interface=name)).duplicate_reason
 
 
 @pytest.mark.parametrize("name", ["eth0", "br0", "br-eth0", "bond0", "wg0"])
-def test_other_interface_names_are_not_marked_everywhere(name: str):
-    assert not LocalAddresses().mark(dataclasses.replace(CARD, interface=name)).everywhere
+def test_other_interface_names_are_not_marked_as_duplicate(name: str):
+    assert not LocalAddresses().mark(dataclasses.replace(CARD, interface=name)).duplicate_reason
 
 
 def test_a_machine_without_netlink_uses_only_interface_names(monkeypatch: pytest.MonkeyPatch):
@@ -125,10 +125,10 @@ def test_addresses_can_be_read_from_the_real_kernel(caplog: pytest.LogCaptureFix
 # What is chosen.
 
 NO_GOOD = {
-    "bridge": Candidate("10.1.0.1", "docker0", "10.1.0.0/24", everywhere="on a bridge"),
-    "secondary": Candidate("10.0.0.2", "eth0", "10.0.0.0/24", passing="secondary"),
+    "bridge": Candidate("10.1.0.1", "docker0", "10.1.0.0/24", duplicate_reason="on a bridge"),
+    "secondary": Candidate("10.0.0.2", "eth0", "10.0.0.0/24", temporary_reason="secondary"),
     "virtual": Candidate("10.0.0.2", "eth0", "10.0.0.2/32"),
-    "down": Candidate("10.2.0.2", "eth2", "10.2.0.0/24", passing="down"),
+    "down": Candidate("10.2.0.2", "eth2", "10.2.0.0/24", temporary_reason="down"),
 }
 
 
@@ -139,7 +139,7 @@ def test_choose_prefers_an_address_that_identifies_the_machine(other: Candidate)
 
 def test_choose_prefers_a_permanent_address_to_a_temporary_one():
     lasting = Candidate("fd00::4", "eth0", "fd00::/64")
-    temporary = Candidate("fd00::3", "eth0", "fd00::/64", passing="temporary")
+    temporary = Candidate("fd00::3", "eth0", "fd00::/64", temporary_reason="temporary")
     from_dhcp = Candidate("fd00::2", "eth0", "fd00::2/128")
 
     assert bind_address.choose([temporary, lasting, from_dhcp]).address == "fd00::4"
@@ -179,7 +179,7 @@ def test_a_bind_is_suggested_only_if_a_subnet_holds_a_single_candidate():
     choice = bind_address.choose([CARD, beside])
 
     assert isinstance(choice, Ambiguous)
-    assert not choice.curable_by_bind
+    assert not choice.can_fix_with_binding
 
 
 # Through one hook.

@@ -49,7 +49,7 @@ def test_management_binding_on_the_db_cluster_subnets_gets_a_note():
 
 
 def test_a_container_bridge_adds_no_subnet():
-    bridge = Candidate("10.0.3.1", "lxdbr0", "10.0.3.0/24", everywhere="on a bridge")
+    bridge = Candidate("10.0.3.1", "lxdbr0", "10.0.3.0/24", duplicate_reason="on a bridge")
 
     assert management_space.find("mgmt", APP, [INSIDE, bridge]) == SpaceRequest("mgmt", ("10.1.0.0/24",))
 

@@ -149,13 +149,13 @@ def test_unit_that_becomes_leader_while_polling_makes_the_backup(unit: Machine):
     unit.controllerd.serves_after = 2
 
     with unit.controllerd:
-        assert scheduled.leads(20)
+        assert scheduled.is_database_leader(20)
 
 
 def test_scheduled_backup_without_a_leader_fails_and_shows_in_status(unit: Machine, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(scheduled, "POLL_SECONDS", 0.0)
     with pytest.raises(Failure, match="no leader"):
-        scheduled.leads(0)
+        scheduled.is_database_leader(0)
 
     assert scheduled.main("control/0", 2) == 1
 

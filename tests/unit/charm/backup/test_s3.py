@@ -198,7 +198,7 @@ def test_upload_applies_attributes_retries_and_verifies(tmp_path: Path):
     with s3_server.serving(FaultyS3) as server:
         server.uploads = []
         access = parse(endpoint=server.url, attributes=attributes, storage_class="standard_ia")
-        with pytest.raises(Failure, match="damaged differs from the uploaded file"), s3.opened(access) as bucket:
+        with pytest.raises(Failure, match="damaged differs from the uploaded file"), s3.open_bucket(access) as bucket:
             bucket.put("whole", tmp_path / "file")
             bucket.put("damaged", tmp_path / "file")
 
@@ -241,9 +241,9 @@ def aws(monkeypatch: pytest.MonkeyPatch) -> FakeAws:
 
 
 def upload_after_probe(access: s3_settings.Access) -> None:
-    with s3.opened(access, in_hook=True) as bucket:
-        bucket.try_out("probe")
-    with s3.opened(access) as bucket:
+    with s3.open_bucket(access, in_hook=True) as bucket:
+        bucket.check_permissions("probe")
+    with s3.open_bucket(access) as bucket:
         bucket.put("backup.tar", Path(__file__))
 
 
@@ -294,12 +294,15 @@ def test_any_other_redirect_names_the_region_or_the_target(aws: FakeAws, endpoin
         pytest.skip("an s3transfer older than the charm's may start with HEAD, whose response has no error code")
     aws.redirect = redirect
     operations = {
-        "probe": lambda bucket: bucket.try_out("probe"),
+        "probe": lambda bucket: bucket.check_permissions("probe"),
         "upload": lambda bucket: bucket.put("backup.tar", Path(__file__)),
         "download": lambda bucket: bucket.get("backup.tar", len),
     }
 
-    with pytest.raises(Failure, match=with_facts(fact, "`endpoint`")), s3.opened(parse(endpoint=endpoint)) as bucket:
+    with (
+        pytest.raises(Failure, match=with_facts(fact, "`endpoint`")),
+        s3.open_bucket(parse(endpoint=endpoint)) as bucket,
+    ):
         operations[operation](bucket)
 
 
@@ -307,12 +310,12 @@ def test_any_other_redirect_names_the_region_or_the_target(aws: FakeAws, endpoin
 def test_an_attribute_that_an_upload_cannot_have_is_refused_before_any_request(header: str):
     access = parse(endpoint="http://127.0.0.1:9", attributes=f"{header}=*")
 
-    with pytest.raises(Failure, match=f"`attributes` contains {header.lower()}, .*: remove it"), s3.opened(access):
+    with pytest.raises(Failure, match=f"`attributes` contains {header.lower()}, .*: remove it"), s3.open_bucket(access):
         pass
 
 
 def test_a_copy_in_an_archive_is_not_read_back_and_a_listing_has_all_pages():
-    with s3.opened(parse(storage_class="glacier")) as bucket, Stubber(bucket._client) as server:
+    with s3.open_bucket(parse(storage_class="glacier")) as bucket, Stubber(bucket._client) as server:
         request = {"Bucket": "backups", "Prefix": "", "Delimiter": "/"}
         first = {"Contents": [{"Key": "a", "Size": 1}], "NextContinuationToken": "more"}
         second = {"Contents": [{"Key": "b", "Size": 2}]}
@@ -331,7 +334,7 @@ def test_listing_and_download_report_corrupt_s3_settings(machine: Machine):
 
     assert "cannot be read" in run(machine, "list-backups")["s3-problem"]
     with pytest.raises(Failure, match=with_facts("could not be downloaded", "cannot be read")):
-        archives.fetched("20261221T033000Z-4f1c9a2e-1.tar")
+        archives.fetch("20261221T033000Z-4f1c9a2e-1.tar")
     assert not list(paths.BACKUPS.glob("*.tar"))
 
 
@@ -349,7 +352,7 @@ def test_backup_is_uploaded_through_tls_proxy_fetched_and_expired(
         bag, proxy.tunnels = {**server, "bucket": "backups", "path": "/prod/"}, 0
         monkeypatch.setenv("JUJU_CHARM_HTTPS_PROXY", proxy.url)
         assert "NoSuchBucket" in offer(machine, bag)
-        with s3.opened(parse(**bag)) as bucket:
+        with s3.open_bucket(parse(**bag)) as bucket:
             bucket._client.create_bucket(Bucket="backups")
             monkeypatch.delenv("JUJU_CHARM_HTTPS_PROXY")  # As for the timer.
             before, made = proxy.tunnels, run(machine, "create-backup")

@@ -68,4 +68,4 @@ def test_pre_refresh_check_names_the_scheduled_runs_in_progress(running: Machine
 
 
 def test_the_runs_in_progress_are_unknown_without_a_response(machine: Machine):
-    assert runs.in_cluster({}).startswith("unknown: ")
+    assert runs.describe_in_progress({}).startswith("unknown: ")

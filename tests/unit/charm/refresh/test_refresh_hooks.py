@@ -141,7 +141,7 @@ def test_paused_refresh_continues_after_resume_refresh(machine: Machine):
 
         assert isinstance(paused.unit_status, ops.BlockedStatus)
         assert has_facts(paused.unit_status.message, "paused", f"{APP}/0", f"juju run {APP}/1 resume-refresh")
-        assert (workload.due_seconds() or 0) < 60, "a pause must not use up the wait for the margin"
+        assert (workload.restart_pending_seconds() or 0) < 60, "a pause must not use up the wait for the margin"
         assert RESTART not in machine.systemd.calls
 
         after = machine.run(machine.context.on.action("resume-refresh"), paused)
@@ -203,7 +203,7 @@ def test_reverted_refresh_does_not_restart_a_unit_on_old_code(machine: Machine):
     before = module.read_text()
     with machine.controllerd:
         served, out = refreshed(machine, 1)
-        assert workload.due_seconds() is not None
+        assert workload.restart_pending_seconds() is not None
         machine.controllerd.status["code"] = own_bag(served).code
         module.write_text(before)
 
@@ -248,7 +248,7 @@ def test_stopped_controllerd_starts_with_new_code_immediately(machine: Machine):
 def test_refresh_hook_waits_out_an_election_before_restarting(
     machine: Machine, monkeypatch: pytest.MonkeyPatch, answers: int, restarts_done: int
 ):
-    monkeypatch.setattr(restarts, "UNWELL_SECONDS", 60.0)
+    monkeypatch.setattr(restarts, "LEADERLESS_SECONDS", 60.0)
     monkeypatch.setattr(restarts, "TIMEOUT_SECONDS", 30.0 if answers else 0.5)
     monkeypatch.setattr("refresh.rolling_restart.POLL_SECONDS", 0.05)
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False)
@@ -297,7 +297,7 @@ def test_quorum_is_checked_again_after_a_scheduled_run(machine: Machine):
     machine.controllerd.drain_reasons = ["waiting for job export"]
     with machine.controllerd:
         _, waiting = refreshed(machine, 0)
-        assert workload.due_seconds() == 0
+        assert workload.restart_pending_seconds() == 0
         machine.controllerd.status["cluster"]["members"][2]["answers"] = False
 
         after = machine.run(machine.context.on.update_status(), waiting)

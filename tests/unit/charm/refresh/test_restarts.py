@@ -8,7 +8,7 @@ import pytest
 from control_socket import Status
 from db_cluster import UnitBag
 from dbaccessor.status import Cluster, Member
-from refresh.restarts import DEADLINE_SECONDS, UNWELL_SECONDS, Pause, Restart, View, Wait, decide
+from refresh.restarts import DEADLINE_SECONDS, LEADERLESS_SECONDS, Pause, Restart, View, Wait, decide
 
 OLD, NEW = "0ld", "new"
 SERVES, BEHIND = UnitBag(code=NEW, serves_with=NEW), UnitBag(code=OLD, serves_with=OLD)
@@ -37,12 +37,12 @@ def status(
 
 
 def view(
-    *bags: UnitBag, own: int = 1, seen: Status | None = None, due_seconds: float = 1.0, unwell_seconds: float = 0.0
+    *bags: UnitBag, own: int = 1, seen: Status | None = None, due_seconds: float = 1.0, leaderless_seconds: float = 0.0
 ) -> View:
     """What unit `own` sees; the bags are those of units 0, 1, … without its own."""
     numbers = [n for n in range(len(bags) + 1) if n != own][: len(bags)]
     peers = {f"c/{n}": dataclasses.replace(bag, controller_id=str(n)) for n, bag in zip(numbers, bags, strict=True)}
-    return View(str(own), NEW, due_seconds, seen, unwell_seconds, peers)
+    return View(str(own), NEW, due_seconds, seen, leaderless_seconds, peers)
 
 
 # The turn. Unit 1 of three looks at unit 0, and never at unit 2.
@@ -119,7 +119,7 @@ def _without(cluster: Cluster, controller_id: str) -> Cluster:
 )
 def test_a_member_is_stopped_only_when_the_others_keep_the_quorum(seen: Status, lacking: str):
     assert decide(view(SERVES, seen=seen)) == (
-        Wait(lacking, soon=True) if lacking else Restart("it is this unit's turn")
+        Wait(lacking, should_poll=True) if lacking else Restart("it is this unit's turn")
     )
     late = decide(view(SERVES, seen=seen, due_seconds=LATE))
     assert isinstance(late, Restart)
@@ -150,10 +150,10 @@ def test_unit_not_needed_for_quorum_restarts_immediately(seen: Status):
 
 @pytest.mark.parametrize("seen", [None, status(leader=None)], ids=["silent", "without a quorum"])
 def test_unit_unhealthy_for_longer_than_an_election_restarts_out_of_turn(seen: Status | None):
-    first = decide(view(BEHIND, seen=seen, unwell_seconds=UNWELL_SECONDS - 1))
-    later = decide(view(BEHIND, seen=seen, unwell_seconds=UNWELL_SECONDS))
+    first = decide(view(BEHIND, seen=seen, leaderless_seconds=LEADERLESS_SECONDS - 1))
+    later = decide(view(BEHIND, seen=seen, leaderless_seconds=LEADERLESS_SECONDS))
 
-    assert isinstance(first, Wait) and first.soon
+    assert isinstance(first, Wait) and first.should_poll
     assert isinstance(later, Restart)
 
 
@@ -177,7 +177,7 @@ def test_a_refresh_pauses_after_the_first_unit_or_after_each(pause: str, own: in
     asked = dataclasses.replace(seen, pause=pause)
 
     assert decide(asked) == (Pause(after) if after else Restart("it is this unit's turn"))
-    assert decide(dataclasses.replace(asked, resumes=True)) == Restart("it is this unit's turn")
+    assert decide(dataclasses.replace(asked, resume=True)) == Restart("it is this unit's turn")
 
 
 @pytest.mark.parametrize(
@@ -199,17 +199,17 @@ def test_a_pause_has_no_deadline_and_ends_only_with_resume_refresh(second: UnitB
 def test_pause_begins_only_after_earlier_units_serve():
     paused = dataclasses.replace(view(HAS_IT, seen=status()), pause="first")
     assert decide(paused) == Wait("c/0 must restart first", unlimited=True)
-    assert decide(dataclasses.replace(paused, resumes=True)) == Wait("c/0 must restart first", unlimited=True)
+    assert decide(dataclasses.replace(paused, resume=True)) == Wait("c/0 must restart first", unlimited=True)
 
 
 @pytest.mark.parametrize("own", range(3))
 def test_with_pauses_only_the_first_unit_restarts_out_of_turn(own: int):
-    seen = view(SERVES, BEHIND, own=own, seen=status(here=own, leader=None), unwell_seconds=UNWELL_SECONDS)
+    seen = view(SERVES, BEHIND, own=own, seen=status(here=own, leader=None), leaderless_seconds=LEADERLESS_SECONDS)
 
     decision = decide(dataclasses.replace(seen, pause="first"))
 
     if own:
-        assert decision == Wait("no leader", soon=True)
+        assert decision == Wait("no leader", should_poll=True)
     else:
         assert isinstance(decision, Restart)
         assert "no leader" in decision.reason

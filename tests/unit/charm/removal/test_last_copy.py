@@ -65,7 +65,7 @@ def view(stay: str, status: Status | None, voters: str = "0") -> last_copy.View:
     ],
 )
 def test_may_go_only_if_the_data_stays_or_no_unit_does(seen: last_copy.View, may_go: bool):
-    assert last_copy.may_go(seen) == may_go
+    assert last_copy.can_leave(seen) == may_go
 
 
 def test_may_go_without_a_leader_only_if_every_quorum_has_a_voter_that_stays():
@@ -73,14 +73,14 @@ def test_may_go_without_a_leader_only_if_every_quorum_has_a_voter_that_stays():
         quorums = list(itertools.combinations(voters, len(voters) // 2 + 1))
         for stay in ("1", "2", "3", "12", "13", "23", "123"):
             is_kept = all(set(quorum) & set(stay) for quorum in quorums)
-            assert last_copy.may_go(view(stay, None, voters)) == is_kept, (voters, stay)
+            assert last_copy.can_leave(view(stay, None, voters)) == is_kept, (voters, stay)
 
 
 def test_may_go_after_a_forced_removal_but_not_while_goal_state_fails():
     waiting = view("3", node("0"))
 
-    assert last_copy.may_go(dataclasses.replace(waiting, goal=Goal(names("3"))))
-    assert not last_copy.may_go(dataclasses.replace(waiting, goal=None))
+    assert last_copy.can_leave(dataclasses.replace(waiting, goal=Goal(names("3"))))
+    assert not last_copy.can_leave(dataclasses.replace(waiting, goal=None))
 
 
 def test_a_staying_unit_counts_under_its_published_controller_id():
@@ -105,7 +105,7 @@ def test_a_staying_unit_counts_under_its_published_controller_id():
     ],
 )
 def test_holding_status_gives_the_reason_and_the_remedy(seen: last_copy.View, level: str, facts: list[str]):
-    status = last_copy.holding(seen)
+    status = last_copy.waiting_status(seen)
 
     assert status.name == level
     assert has_facts(status.message, "last copy", *facts)

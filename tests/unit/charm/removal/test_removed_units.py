@@ -45,7 +45,7 @@ def test_units_with_only_a_stale_app_bag_bootstrap_a_new_cluster():
 
     assert (proposal.app.cluster_uuid, proposal.app.bootstrap_controller) == ("u-2", "5")
     assert (proposal.app.bootstrapped, proposal.app.departed, proposal.app.db_state) == (False, ("0", "1"), "")
-    assert not proposal.acts_on(OLD), "the founder is read back first"
+    assert not proposal.may_render_after(OLD), "the founder is read back first"
     assert "no remaining unit has the data of cluster u-1" in " ".join(proposal.reasons)
 
 

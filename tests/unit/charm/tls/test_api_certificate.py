@@ -205,10 +205,10 @@ def test_responses_recorded_from_the_interface_library_are_parsed():
 
     answers = tls_relation.parse("company", recorded["databag"])
 
-    found = answers.to(signed)
+    found = answers.certificate_for(signed)
     assert found is not None
     assert external_ca.chain(found.certificate, found.authorities).root.issuer.rfc4514_string().endswith("CN=company")
-    assert answers.to(refused) is None
+    assert answers.certificate_for(refused) is None
     assert answers.refusal(refused) == "IP addresses are not allowed"
 
 

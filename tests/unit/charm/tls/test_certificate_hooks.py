@@ -193,7 +193,9 @@ def test_old_authority_stays_trusted_only_while_a_leaving_member_answers(machine
     machine.units(0, dying=(1,))
     machine.controllerd.serve(members=2)
     machine.controllerd.status["cluster"]["members"][1]["answers"] = answers
-    given = state(relation(dataclasses.replace(FOUNDED, pki=certificates.expired(PUBLISHED)), OWN), "10.0.0.4/24")
+    given = state(
+        relation(dataclasses.replace(FOUNDED, pki=certificates.with_rotation_due(PUBLISHED)), OWN), "10.0.0.4/24"
+    )
 
     with machine.controllerd:
         out = machine.settle(machine.context.on.config_changed(), dataclasses.replace(given, secrets={SECRET}))
@@ -284,14 +286,17 @@ def test_currently_invalid_certificates_are_not_installed_or_reported_in_use(
     machine: Machine, signed: datetime.timedelta, said: str
 ):
     out = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
-    before, uses = {file.name: file.read_bytes() for file in machine.tls.iterdir()}, own_bag(out).certificate
+    before, certificate_digest = (
+        {file.name: file.read_bytes() for file in machine.tls.iterdir()},
+        own_bag(out).certificate,
+    )
     pki, _, _ = issue(PublishedCertificates(), None, {"0": CertificateRequest(REQUEST)}, now=NOW + signed)
     other = dataclasses.replace(FOUNDED, pki=pki)
 
     out = machine.run(machine.context.on.start(), state(relation(other, OWN), "10.0.0.4/24", leader=False))
 
     assert {file.name: file.read_bytes() for file in machine.tls.iterdir()} == before
-    assert own_bag(out).certificate == uses
+    assert own_bag(out).certificate == certificate_digest
     assert said in out.unit_status.message
 
 

@@ -16,7 +16,10 @@ from tls.certificates import CertificateRequest, PublishedCertificates
 
 def use(pki: PublishedCertificates, units: dict[str, CertificateRequest]) -> dict[str, CertificateRequest | None]:
     """The units as they are when each uses what was published for it."""
-    return {i: dataclasses.replace(a, uses=certificates.digest(pki.issued[i].certificate)) for i, a in units.items()}
+    return {
+        i: dataclasses.replace(a, certificate_digest=certificates.digest(pki.issued[i].certificate))
+        for i, a in units.items()
+    }
 
 
 # Signing.
@@ -72,10 +75,10 @@ def test_a_request_with_a_key_of_another_kind_is_refused():
 def test_issued_certificate_stays_until_its_request_changes():
     units = {"0": certificate_request(), "1": certificate_request()}
     pki, authority, _ = issue(PublishedCertificates(), None, units)
-    assert certificates.due(pki, units, (), NOW) == []
+    assert certificates.signing_reasons(pki, units, (), NOW) == []
 
     changed = {**units, "1": certificate_request()}
-    assert certificates.due(pki, changed, (), NOW) == ["controller 1 has a new key"]
+    assert certificates.signing_reasons(pki, changed, (), NOW) == ["controller 1 has a new key"]
     after, same, _ = issue(pki, authority, changed)
 
     assert after.issued["0"] == pki.issued["0"]
@@ -88,8 +91,8 @@ def test_certificate_is_renewed_with_a_third_of_its_lifetime_left():
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     early, late = NOW + datetime.timedelta(days=200), NOW + datetime.timedelta(days=250)
 
-    assert certificates.due(pki, units, (), early) == []
-    assert certificates.due(pki, units, (), late) == ["controller 0 needs a newer certificate"]
+    assert certificates.signing_reasons(pki, units, (), early) == []
+    assert certificates.signing_reasons(pki, units, (), late) == ["controller 0 needs a newer certificate"]
     after, same, _ = issue(pki, authority, units, now=late)
 
     assert same == authority
@@ -127,7 +130,7 @@ def test_an_authority_is_replaced_long_before_it_expires():
     pki, authority, _ = issue(PublishedCertificates(), None, units)
     late = NOW + 9 * YEAR
 
-    assert any(has_facts(reason, "CA", "renewal") for reason in certificates.due(pki, units, (), late))
+    assert any(has_facts(reason, "CA", "renewal") for reason in certificates.signing_reasons(pki, units, (), late))
     after, new, _ = issue(pki, authority, units, now=late)
 
     assert new != authority
@@ -143,7 +146,7 @@ class TestRotation:
         before, old, _ = issue(PublishedCertificates(), None, units)
         del units["1"]
 
-        (reason,) = certificates.due(before, units, ("1",), NOW)
+        (reason,) = certificates.signing_reasons(before, units, ("1",), NOW)
         after, new, _ = issue(before, old, units, ("1",))
 
         assert has_facts(reason, "controller 1", "departed", "rotating the CA")
@@ -151,7 +154,7 @@ class TestRotation:
         assert set(after.issued) == {"0"}
         assert after.issued["0"].authority == new.id
         assert len(after.chain) == 1
-        assert certificates.due(after, units, ("1",), NOW) == []
+        assert certificates.signing_reasons(after, units, ("1",), NOW) == []
 
     def test_old_authority_is_retired_once_all_units_use_the_new(self):
         units = {"0": certificate_request(), "2": certificate_request()}
@@ -159,13 +162,13 @@ class TestRotation:
         after, new, _ = issue(before, old, units, ("1",))
 
         half = {**use(before, units), "0": use(after, units)["0"]}
-        assert certificates.settle(after, half) == after
-        assert certificates.settle(after, {**use(after, units), "2": None}) == after
-        settled = certificates.settle(after, use(after, units))
+        assert certificates.retire_old_authorities(after, half) == after
+        assert certificates.retire_old_authorities(after, {**use(after, units), "2": None}) == after
+        settled = certificates.retire_old_authorities(after, use(after, units))
 
         assert settled.trusted == (new.certificate,)
         assert settled.retired == (old.certificate,)
-        assert certificates.settle(settled, use(after, units)) == settled
+        assert certificates.retire_old_authorities(settled, use(after, units)) == settled
 
     def test_departure_during_rotation_creates_another_authority(self):
         units = {str(n): certificate_request() for n in range(3)}
@@ -176,7 +179,7 @@ class TestRotation:
         three, third, _ = issue(two, second, units, ("1", "2"))
 
         assert three.trusted == (third.certificate, second.certificate, first.certificate)
-        settled = certificates.settle(three, use(three, units))
+        settled = certificates.retire_old_authorities(three, use(three, units))
         assert settled.trusted == (third.certificate,)
         assert settled.retired == (second.certificate, first.certificate)
 
@@ -188,13 +191,13 @@ class TestRotation:
         meanwhile, same, _ = issue(before, old, units)
         assert same == old
 
-        (reason,) = certificates.due(meanwhile, units, ("2",), NOW)
+        (reason,) = certificates.signing_reasons(meanwhile, units, ("2",), NOW)
         after, new, _ = issue(meanwhile, same, units, ("2",))
 
         assert has_facts(reason, "controller 2", "departed", "rotating the CA")
         assert new != old
         assert set(after.issued) == set(units)
-        assert certificates.due(after, units, ("2",), NOW) == []
+        assert certificates.signing_reasons(after, units, ("2",), NOW) == []
 
     def test_retired_authorities_are_capped_at_max_authorities(self):
         units = {"0": certificate_request()}
@@ -202,7 +205,7 @@ class TestRotation:
         for n in range(1, 2 * certificates.MAX_AUTHORITIES):
             pki, authority, _ = issue(pki, authority, {**units, str(n): certificate_request()})
             pki, authority, _ = issue(pki, authority, units, (str(n),))
-            pki = certificates.settle(pki, use(pki, units))
+            pki = certificates.retire_old_authorities(pki, use(pki, units))
 
         assert len(pki.retired) == len(pki.chain) == certificates.MAX_AUTHORITIES
 
