@@ -66,7 +66,7 @@ from dbaccessor import errors, process
 from dbaccessor.client.aio import schema as patching
 from dbaccessor.dqlite import kernel_aio, native, udf_loader
 from dbaccessor.member import watchdog
-from dbaccessor.member.reporting.metrics import of_backups
+from dbaccessor.member.reporting.metrics import backup_metrics
 from dbaccessor.network.handshake import Outcome
 from dbaccessor.state import backup_times, directory_lock, sqlite_version
 from dbaccessor.state.reading import NewerFile
@@ -231,7 +231,7 @@ class Daemon:
         jobs = self._jobs()
         return chain(
             metrics.collect(self._engine.report(), self._starts),
-            of_backups(backup_times.read(self._state_dir)),
+            backup_metrics(backup_times.read(self._state_dir)),
             metrics.of_jobs([jobs.status_of(job) for job in jobs.jobs()] if jobs else []),
         )
 

@@ -86,7 +86,7 @@ class DetailsForCharm:
             await ticks.next_tick(_POLL_SECONDS)
             try:
                 if self._hooks.clients is not None:  # None means that no application is related.
-                    self._hooks.present_clients = (await self.present()).digest
+                    self._hooks.current_clients_digest = (await self.present()).digest
             except errors.DbAccessorError as error:
                 log.debug("cannot determine the API addresses for the charm: %s", error)
 

@@ -55,5 +55,5 @@ def _check_standalone(directory: Path, command: str) -> None:
     """Raise Refused if the member runs under the charm or inside a program, which then manages the membership."""
     next(directory.iterdir(), None)  # Raises OSError for a wrong path or user.
     configuration = force_new_cluster.configuration_of(directory)
-    if configuration is not None and (remedy := remedies.instead_of(command, configuration)):
+    if configuration is not None and (remedy := remedies.alternative_to_command(command, configuration)):
         raise errors.Refused(f"{directory} is not managed by connect or serve (version 0.4.0 or later): {remedy}")

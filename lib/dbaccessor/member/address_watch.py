@@ -63,16 +63,16 @@ class AddressWatch:
     async def run(self) -> None:
         while True:
             await ticks.next_tick(_POLL_SECONDS)
-            await self.round()
+            await self.poll()
 
-    async def round(self) -> None:
+    async def poll(self) -> None:
         """Bar duplicate processes, publish the sightings, and look for members that have moved."""
         calls = self.peer_news.recent_calls()
         if (conf := self._conf) is None:
             return
         answers = self._answers(conf)
         await self._bar_second_processes(answers, calls)
-        self.advertisement.tell(
+        self.advertisement.publish_sightings(
             Sighting(i, a, answers[i].process if i in answers else "") for i, a in conf.others.items()
         )
         self._correct_ids(conf, answers)
@@ -83,7 +83,7 @@ class AddressWatch:
         ids = self._ids_at_local_address(lambda answer: answer.leading)
         return ids.pop() if len(ids) == 1 else None
 
-    def wrong_id(self) -> Wait | None:
+    def check_own_id(self) -> Wait | None:
         """Return a Wait if the cluster knows this address by another id. Joining would add a node with the wrong id."""
         if (conf := self._conf) is None:
             return None
@@ -112,7 +112,7 @@ class AddressWatch:
         ids = (_id_at_local_address(conf, answer) for answer in answers.values() if is_relevant(answer))
         return {i for i in ids if i is not None}
 
-    def second_process(self) -> Wait | None:
+    def check_duplicate_process(self) -> Wait | None:
         """Return a Wait if this process must not run the node, because another process is or was this member."""
         if (conf := self._conf) is None:
             return None
@@ -183,12 +183,12 @@ class AddressWatch:
             for process, call in calls.items()
             if call.has_node
             and running_processes.get(call.controller_id, process) != process
-            and call.controller_id not in self.peers.asked_before(call.first_at)
+            and call.controller_id not in self.peers.polled_before(call.first_at)
         ]
         for member in running_processes:
             await self._accept(answers[member])
         for process in duplicates:
-            await self.advertisement.bar(process)
+            await self.advertisement.ban_process(process)
 
     def _is_in_own_epoch(self, answer: Answer) -> bool:
         """Return whether the process is in this node's epoch. Only such a process may cause another to be barred."""
@@ -201,7 +201,7 @@ class AddressWatch:
             previous_process = self._processes.get(answer.controller_id, answer.process)
             self._processes[answer.controller_id] = answer.process
             if previous_process != answer.process:
-                await self.advertisement.bar(previous_process)
+                await self.advertisement.ban_process(previous_process)
 
     def _correct_ids(self, conf: ControllerConf, answers: Mapping[str, Answer]) -> None:
         """Adopt the real id of each member that is listed only by its address, and reports that address as its own."""
@@ -245,7 +245,9 @@ class AddressWatch:
         hold_seconds = self.dialer.timing.hold_seconds
         for member in moved_members.keys() & self.peers.silent():
             address, answer = moved_members[member]
-            obstacle = moves.obstacle(member, evidence, is_long_silent=now - self._silent_since[member] >= hold_seconds)
+            obstacle = moves.reason_not_to_follow(
+                member, evidence, is_long_silent=now - self._silent_since[member] >= hold_seconds
+            )
             if obstacle is None or answer.process == self._processes.get(member):
                 log.info("%s %s has moved from %s to %s", conf.noun, member, conf.others[member], address)
                 await self._accept(answer)
@@ -270,7 +272,7 @@ class AddressWatch:
         return moves.Evidence(
             voters=voters - {conf.controller_id},
             witnesses={i for i, answer in answers.items() if answer.process},
-            ended=self.peers.ended(),
+            ended=self.peers.known_stopped(),
             reached_by={
                 member: [
                     reporter for reporter, sighting in _sightings(answers, member) if sighting.process != answer.process

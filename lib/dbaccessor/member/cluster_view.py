@@ -90,7 +90,7 @@ class ClusterView:
         return self.own.stall if self.leader else None
 
     @property
-    def ailing(self) -> dict[int, str]:
+    def member_problems(self) -> dict[int, str]:
         """Return the problem of each responding but unhealthy member, by Dqlite id. A member's own report wins."""
         # An unsettled member needs no help, but the quorum cannot rely on it yet.
         problems = {

@@ -1,8 +1,8 @@
 """Runs external commands: stop, leave permanently, rebuild as the only member, transfer leadership, and restart.
 
 Commands can arrive at any time from the service manager, the charm, an operator, or the write-ahead log watcher. They
-stop or change the node under the `acting` lock, which each worker step also holds. The worker makes no decisions while
-`leaving` or `stopping` is set.
+stop or change the node under `action_lock`, which each worker step also holds. The worker makes no decisions
+while `leaving` or `stopping` is set.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class Commands:
     wake: asyncio.Event
 
     def __post_init__(self) -> None:
-        self.acting = asyncio.Lock()
+        self.action_lock = asyncio.Lock()
         # An error that only a new process can recover from, or None. A command sets it, and the worker raises it.
         self.failure: RuntimeError | None = None
 
@@ -88,7 +88,7 @@ class Commands:
         if self.node.running:
             self.monitor.publish()  # Until it is marked `retiring`, a response would look like this node's return.
             await self.peers.announce(absence)
-        async with self.acting, AsyncExitStack() as drain_stack:
+        async with self.action_lock, AsyncExitStack() as drain_stack:
             self.status_record.set_state("stopped", "it was asked to stop")
             if self.node.running:
                 await self.node.poll()  # Another stopping member may have just made this one the leader.
@@ -130,7 +130,7 @@ class Commands:
         try:
             self.status_record.set_state("leaving", "asking the leader to remove this node")
             outcome = await request_removal(self.dialer, self.monitor.cluster_view, identity, local, self.drain)
-            async with self.acting:
+            async with self.action_lock:
                 identity = self.monitor.identity
                 if outcome.done and identity is not None:
                     outcome = self._record_left(msgspec.structs.replace(identity, state="left"), outcome)
@@ -148,7 +148,7 @@ class Commands:
 
     def _record_left(self, identity: Identity, outcome: Outcome) -> Outcome:
         """Record that this node has left, and return `outcome`. If the record cannot be saved, return a failure."""
-        self.monitor.become(identity)
+        self.monitor.set_identity(identity)
         try:
             self.store.save_identity(identity)
         except OSError as error:
@@ -161,12 +161,12 @@ class Commands:
 
     async def rebuild(self, force: bool) -> Outcome:
         """Make this node the only member at an operator's request. The others then rejoin."""
-        async with self.acting:
+        async with self.action_lock:
             cluster_view = await self.monitor.poll()
             problem, remedy = self.monitor.connection_problem()
             if problem and not force:
                 # A local connection problem can make running controllers appear to be down, so always require force.
-                advice = remedies.of(self.roster.conf)
+                advice = remedies.for_mode(self.roster.conf)
                 outcome = Outcome(
                     False,
                     f"the others may still be running, and only this {advice.noun} cannot reach them: {problem}"
@@ -191,7 +191,7 @@ class Commands:
         if action.gives_up:
             summary += f"; {action.gives_up}"
         if connection_problem:
-            noun = remedies.of(self.roster.conf).noun
+            noun = remedies.for_mode(self.roster.conf).noun
             summary += (
                 f"; they may still have been running, and only this {noun} could not reach them: {connection_problem}"
             )
@@ -236,7 +236,7 @@ class Commands:
             return Outcome(False, "the cluster has no leader: see `hactl status`")
         if successor is not None and successor.name == view.leader:
             return Outcome(True, f"{successor.name} is already the leader")
-        healthy_ids = view.alive - view.ailing.keys()
+        healthy_ids = view.alive - view.member_problems.keys()
         candidates = {i: m for i, m in members.items() if m.role is Role.VOTER and m.dqlite_id in healthy_ids}
         if successor is None or successor not in candidates.values():
             choices = ", ".join(units.get(i, i) for i in natural_order.sort(candidates))
@@ -258,7 +258,9 @@ class Commands:
         cluster_view = self.monitor.cluster_view()
         if identity is None or local is None or self.departure.stopping:
             return None
-        if not quorum.has_quorum(cluster_view.members, cluster_view.alive - {identity.dqlite_id, *cluster_view.ailing}):
+        if not quorum.has_quorum(
+            cluster_view.members, cluster_view.alive - {identity.dqlite_id, *cluster_view.member_problems}
+        ):
             # The others have no quorum without this node, which is usually about to stop.
             return None
         if is_urgent or not cluster_view.leading:
@@ -268,7 +270,7 @@ class Commands:
 
     async def restart_node(self) -> None:
         """Stop the node so that the worker restarts it. Raises NotReady if the worker would not restart it."""
-        async with self.acting:
+        async with self.action_lock:
             # Do nothing during a stop or a leave: the worker would not start the node again, and a leaving node must
             # run until the leader has removed it.
             if self.departure.stopping or self.departure.leaving:
@@ -294,7 +296,7 @@ class Commands:
         await drain_stack.aclose()
         result = await self._await_replacement(started_at + self.dialer.timing.handover_seconds)
         log.info("handover: %s", result)
-        self.status_record.handed_over(Handover(result, round(time.monotonic() - started_at, 3)))
+        self.status_record.record_handover(Handover(result, round(time.monotonic() - started_at, 3)))
 
     async def _await_replacement(self, deadline: float) -> str:
         """Wait until the leader has given this retiring node's vote to another member. Return a Handover's result."""
@@ -304,7 +306,7 @@ class Commands:
             if time.monotonic() >= deadline:
                 return "too-late"
             await asyncio.sleep(_PAUSE_SECONDS)
-            await self.peers.round()
+            await self.peers.poll()
             await self.node.poll()
         return "done"
 
@@ -371,7 +373,7 @@ async def hand_leadership_over(identity: Identity, local: LocalNode, cluster_vie
         successors = [m for m in successors if m.dqlite_id in cluster_view.alive]
         if not successors:
             return None
-        healthy_voters = [m for m in successors if m.dqlite_id not in cluster_view.ailing]
+        healthy_voters = [m for m in successors if m.dqlite_id not in cluster_view.member_problems]
         successor = random.choice(
             [m for m in healthy_voters if not cluster_view.running[m.dqlite_id].retiring]
             or healthy_voters

@@ -8,7 +8,7 @@ from dbaccessor import errors
 from dbaccessor.conf import ControllerConf
 from dbaccessor.member.policy import tentative_epoch
 from dbaccessor.member.policy.cluster_identity import ClusterIdentity
-from dbaccessor.member.policy.tentative_epoch import Other, Verdict
+from dbaccessor.member.policy.tentative_epoch import RespondingMember, Verdict
 from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.waits import Departure
 from dbaccessor.modes import Rule
@@ -48,13 +48,13 @@ async def ask(
     return tentative_epoch.judge(identity, others, findings.doubt(conf.others))
 
 
-def _to_other(answer: Answer, cluster: ClusterIdentity, dialer: Dialer) -> Other | None:
+def _to_other(answer: Answer, cluster: ClusterIdentity, dialer: Dialer) -> RespondingMember | None:
     """Convert a response. Return None if it is this member's own, or shows no data from a cluster with this name."""
     epoch = answer.tentative_epoch or answer.epoch
     if epoch is None or answer.cluster_uuid != cluster.name or answer.process == dialer.process:
         return None
     is_included = cluster.includes(answer.cluster_uuid, epoch, answer.name, answer.dropped)
-    return Other(
+    return RespondingMember(
         answer.controller_id,
         epoch,
         is_tentative=answer.tentative_epoch is not None,

@@ -143,7 +143,7 @@ class Executor:
         identity = self.monitor.identity
         assert identity is not None
         wait = self._inquiry_wait or actions.Wait(tentative_epoch.TOPIC, action.reason)
-        self.status_record.decided(wait, self.monitor.problems(), leader=False, running=False, announced=False)
+        self.status_record.record_decision(wait, self.monitor.problems(), leader=False, running=False, announced=False)
         verdict = await epoch_inquiry.ask(
             advertisement=self.advertisement,
             dialer=self.dialer,
@@ -156,12 +156,12 @@ class Executor:
                 log.info("announcing epoch %s: %s", identity.epoch, verdict.reason)
                 announced_identity = msgspec.structs.replace(identity, tentative=None)
                 self.store.save_identity(announced_identity)
-                self.monitor.become(announced_identity)
+                self.monitor.set_identity(announced_identity)
             case tentative_epoch.Withdraw():
                 refusal = tentative_epoch.withdrawn(verdict.reason)
                 log.error("%s; %s", refusal.reason, refusal.remedy)
                 withdrawn_identity = msgspec.structs.replace(identity, tentative=Tentative(objection=verdict.reason))
-                self.monitor.become(withdrawn_identity)  # First, so that it applies even if the disk is full.
+                self.monitor.set_identity(withdrawn_identity)  # First, so that it applies even if the disk is full.
                 self.store.save_identity(withdrawn_identity)
             case actions.Wait():
                 self._inquiry_wait = verdict
@@ -181,10 +181,10 @@ class Executor:
             )
         except OSError:
             # The identity may have been written despite the error. Use it, or the data would appear to have no owner.
-            self.monitor.become(self.store.identity())
+            self.monitor.set_identity(self.store.identity())
             raise
         self.records.bootstrapped(conf.generation)
-        self.monitor.become(identity)
+        self.monitor.set_identity(identity)
 
     async def _join(self, action: actions.Join) -> None:
         conf = self._conf
@@ -211,7 +211,7 @@ class Executor:
         log.info("joined: %s", outcome.reason)
         member = msgspec.structs.replace(identity, state="member")
         self.store.save_identity(member)
-        self.monitor.become(member)
+        self.monitor.set_identity(member)
 
     async def _copy_data(self, leader: str, identity: Identity) -> Identity:
         """Replace this node's data with a copy of the leader's, and return the node's identity.
@@ -240,7 +240,7 @@ class Executor:
             last_entry = await _finish_in_thread(disk_log.cut, staging)
             new_identity = msgspec.structs.replace(identity, dqlite_id=dqlite_node.new_id(), state="joining")
             identity = await _finish_in_thread(store.replace_with_staging, new_identity)
-            self.monitor.become(identity)
+            self.monitor.set_identity(identity)
             log.info("copied %s's data up to index %d", leader, last_entry.index)
             return identity
         except RefusedByPeer as error:
@@ -264,7 +264,7 @@ class Executor:
             fingerprint=await _finish_in_thread(self.store.make_data_dir, dqlite_id),
         )
         self.store.save_identity(identity)
-        self.monitor.become(identity)
+        self.monitor.set_identity(identity)
         return identity
 
     async def _supersede(self, epoch: Epoch) -> None:
@@ -275,7 +275,7 @@ class Executor:
         try:
             self.store.save_identity(superseded_identity)
         finally:
-            self.monitor.become(superseded_identity)
+            self.monitor.set_identity(superseded_identity)
             await self.proxy.drop_connections()
             await self.stop_node()
 
@@ -303,7 +303,7 @@ class Executor:
                 self.damage = str(error)
             raise
         finally:
-            self.monitor.become(self.store.identity())
+            self.monitor.set_identity(self.store.identity())
         self.roster.known.load()
         await self._start_node()
 
@@ -363,7 +363,7 @@ class Executor:
         self.store.forget_identity(self._conf.cluster_uuid)
         self.roster.known.load()
         self.damage = self._full_disk_error = ""
-        self.monitor.become(None)
+        self.monitor.set_identity(None)
 
     async def stop_node(self) -> None:
         """Stop the node if it is running, leaving its data. Raises RuntimeError if only a new process can continue."""
@@ -372,7 +372,7 @@ class Executor:
         try:
             await self.node.stop()
         finally:
-            self.raft_dialer.go_on()
+            self.raft_dialer.resume()
         self.monitor.publish()
         if self.node.stuck:
             raise RuntimeError(

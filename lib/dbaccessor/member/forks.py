@@ -36,7 +36,7 @@ _nodes: list[Callable[[], NodeResources]] = []
 
 
 @contextlib.contextmanager
-def withholding(possessions: Callable[[], NodeResources]) -> Iterator[None]:
+def release_in_children(possessions: Callable[[], NodeResources]) -> Iterator[None]:
     """While the block runs, make each forked child release this node's descriptors. `possessions` describes them."""
     _nodes.append(possessions)
     try:

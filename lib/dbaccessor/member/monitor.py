@@ -75,11 +75,11 @@ class Monitor:
     def load(self) -> None:
         """Read the identity and the members from the disk."""
         self.roster.load()
-        self.become(self.store.identity())
+        self.set_identity(self.store.identity())
 
-    def become(self, identity: Identity | None) -> None:
+    def set_identity(self, identity: Identity | None) -> None:
         """Switch to this identity, and publish it to the other controllers."""
-        self.advertisement.become(identity)
+        self.advertisement.set_identity(identity)
         self.peer_news.forget_epoch()
         self.publish()
 
@@ -196,7 +196,7 @@ class Monitor:
             heard_epoch=self.peer_news.newer_epoch,
             recorded_generation=members.recorded,
             recorded_by=members.recorded_by,
-            peers_asked=self.peers.asked(self.dialer.others()),
+            peers_asked=self.peers.has_polled(self.dialer.others()),
             may_start=self.start_permit.given,
             last_members=tuple(m.name for m in cluster_view.members) or self.start_permit.logged_members,
             hold_seconds=self.dialer.timing.hold_seconds,
@@ -215,7 +215,7 @@ class Monitor:
             keyring.problem() if keyring is not None else None,
             self.peers.distrusted(),
             unreachable=self.listening.unreachable,
-            trust_remedy=remedies.of(self.roster.conf).trust,
+            trust_remedy=remedies.for_mode(self.roster.conf).trust,
             unparsed=self.node.terms.unparsed if self.node.terms is not None else None,
         )
 

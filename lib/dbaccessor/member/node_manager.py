@@ -167,7 +167,7 @@ class NodeManager:
         self.probe = None
         self.terms = None
         self.raft.record_stop()
-        watchdog.rest()
+        watchdog.suspend()
         if node is None or self.stuck:
             return
         call = self._call(node, node.stop)

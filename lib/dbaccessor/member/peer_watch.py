@@ -71,7 +71,7 @@ class PeerWatch:
     async def run(self) -> None:
         try:
             while True:
-                await self.round()
+                await self.poll()
                 self._urgent.clear()
                 await ticks.next_tick(self._dialer.timing.watch_seconds, self._urgent)
         finally:
@@ -81,7 +81,7 @@ class PeerWatch:
     def ask_now(self) -> None:
         self._urgent.set()
 
-    async def round(self) -> None:
+    async def poll(self) -> None:
         """Poll all controllers concurrently, within `ask_seconds`. If a round is running, wait for it first."""
         async with self._round_lock:
             if await self._ask_all():
@@ -105,7 +105,7 @@ class PeerWatch:
         has_unanswered = any(record.unanswered for record in self._records.values())
         return has_unanswered or self._polled_targets != previous_targets or self.answers() != previous_answers
 
-    def asked(self, targets: Mapping[str, str]) -> bool:
+    def has_polled(self, targets: Mapping[str, str]) -> bool:
         """Return whether each of these controllers has been polled at least once at its current address."""
         return set(targets.items()) <= self._polled_targets
 
@@ -119,7 +119,7 @@ class PeerWatch:
             if r.answer is not None and r.silent_since is None and now - r.answered_at < max_age_seconds
         }
 
-    def asked_before(self, moment: float) -> frozenset[str]:
+    def polled_before(self, moment: float) -> frozenset[str]:
         """Return the ids of the controllers whose last response was requested before this monotonic time."""
         return frozenset(i for i, r in self._records.items() if r.asked_at < moment)
 
@@ -173,7 +173,7 @@ class PeerWatch:
         """Return the controllers that did not respond to the last poll."""
         return {i for i, r in self._records.items() if r.problem}
 
-    def ended(self) -> set[str]:
+    def known_stopped(self) -> set[str]:
         """Return the silent controllers that announced a stop, or that are provably not at their address."""
         absent_ids = {i for i, r in self._records.items() if r.occupant or isinstance(r.cause, ConnectionRefusedError)}
         return self.silent() & (absent_ids | self.absences().keys())
@@ -200,7 +200,7 @@ class PeerWatch:
             if silent_seconds is not None and record.unanswered < _MIN_UNANSWERED_POLLS:
                 silent_seconds = 0.0
             absence = self.absences().get(controller_id, "")
-            last_answer = None if controller_id in self.ended() else record.answer
+            last_answer = None if controller_id in self.known_stopped() else record.answer
             return Peer(
                 controller_id,
                 silent_seconds=silent_seconds,

@@ -88,7 +88,7 @@ class MemberRecords:
             try:
                 if not self.announced or conf.local_address != self._announced_address:
                     await self._announce(identity, conf)
-                await self.remember(identity, cluster_view, conf)
+                await self.save_members(identity, cluster_view, conf)
                 failure = None
                 self.roster.update_addresses()
             except (errors.DbAccessorError, OSError) as error:
@@ -126,7 +126,7 @@ class MemberRecords:
         self._announced_address = conf.local_address
         self.on_announced()
 
-    async def remember(self, identity: Identity, cluster_view: ClusterView, conf: ControllerConf) -> None:
+    async def save_members(self, identity: Identity, cluster_view: ClusterView, conf: ControllerConf) -> None:
         """Write the cluster's current members into members.json. Raises DbAccessorError."""
         known_members = self.roster.known
         loads = known_members.loads

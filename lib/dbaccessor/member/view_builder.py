@@ -34,7 +34,7 @@ class ViewBuilder:
             answers={i: answer for i, answer in peers.answers().items() if not self.advertisement.is_foreign(answer)},
             remembered_role=self.roster.known.members.role,
             own=self.proxy.facts,
-            outdated=peers.asked_before(leader_known_at),
+            outdated=peers.polled_before(leader_known_at),
             last_answers=peers.last_answers(),
             absences=peers.absences(),
             unsettled=peers.unsettled(self.node.leader_since),

@@ -60,7 +60,7 @@ class StatusRecord:
             self._ready_seconds = time.monotonic() - self._not_serving_since
             self._not_serving_since = None
 
-    def decided(
+    def record_decision(
         self, action: actions.Action, problems: Problems, *, leader: bool, running: bool, announced: bool
     ) -> None:
         """Record a decision and the current problems. "serving" requires `announced`: the node's row is written."""
@@ -94,7 +94,7 @@ class StatusRecord:
             self._leader_changes += bool(self._leader)
             self._leader = leader
 
-    def handed_over(self, handover: Handover) -> None:
+    def record_handover(self, handover: Handover) -> None:
         """Record the result of a handover, and save it for the next process."""
         self._handover = msgspec.structs.replace(handover, at=stamp(time.time()))
         try:

@@ -51,7 +51,7 @@ def enable() -> None:
         log.warning("this member is running without a watchdog because no CPU timer is available: %s", error)
 
 
-def rest() -> None:
+def suspend() -> None:
     """Suspend the watchdog when the node stops. It resumes when a node is running again."""
     if _timer is not None:
         _timer.cancel()

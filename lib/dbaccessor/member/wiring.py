@@ -253,7 +253,7 @@ class Parts:
             leads=self.node.leads,
             hand_over=functools.partial(self.commands.transfer_leadership, is_urgent=True),
             restart=self.commands.restart_node,
-            on_relief=self.metrics.relieved,
+            on_relief=self.metrics.count_wal_relief,
         )
 
     def _create_reports(self, request_hook: Callable[[], None] | None, workers: Callable[[], Workers]) -> None:

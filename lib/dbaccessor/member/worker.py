@@ -79,7 +79,7 @@ class Worker:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
         parts = self.parts
         node_paths = (parts.store.state_dir / directory_lock.LOCK, parts.store.data_dir)
-        with forks.withholding(lambda: forks.NodeResources(node_paths, parts.dialer.book.port)):
+        with forks.release_in_children(lambda: forks.NodeResources(node_paths, parts.dialer.book.port)):
             parts.monitor.load()
             parts.proxy.start()
             try:
@@ -98,7 +98,7 @@ class Worker:
         parts = self.parts
         while True:
             parts.wake.clear()
-            async with parts.commands.acting:
+            async with parts.commands.action_lock:
                 if parts.commands.failure is not None:
                     raise parts.commands.failure
                 if not parts.departure.stopping:
@@ -132,7 +132,7 @@ class Worker:
         cluster_view = await self._poll()
         if parts.departure.leaving:
             return
-        if (wait := parts.addresses.wrong_id() or parts.addresses.second_process()) is not None:
+        if (wait := parts.addresses.check_own_id() or parts.addresses.check_duplicate_process()) is not None:
             await self._keep_node_stopped(wait)
             return
 
@@ -146,7 +146,7 @@ class Worker:
             blocked_restart = f"{restart_reason}; the node cannot restart: {obstacle}"
 
         action = decide.decide(view)
-        parts.status_record.decided(
+        parts.status_record.record_decision(
             action,
             self._problems(blocked_restart),
             leader=bool(cluster_view.leader),
@@ -174,7 +174,7 @@ class Worker:
         if self.parts.node.running:
             log.error("%s; stopping the node", wait.reason)
             await self.parts.executor.stop_node()
-        self.parts.status_record.decided(wait, self._problems(), leader=False, running=False, announced=False)
+        self.parts.status_record.record_decision(wait, self._problems(), leader=False, running=False, announced=False)
 
     async def _begin_restart(self, cause: str) -> None:
         """Stop the node. The next step starts it again."""
@@ -214,7 +214,7 @@ class Worker:
 
     async def survey(self) -> ClusterView:
         """Poll all other controllers now, and return the resulting view of the cluster."""
-        await self.parts.peers.round()
+        await self.parts.peers.poll()
         return self.parts.cluster_view()
 
     def backup(

@@ -211,7 +211,7 @@ class FakeControllerd:
 
 def with_headline(status: dict[str, object]) -> dict[str, object]:
     """Return the document with the headline that controllerd adds to it."""
-    return {**status, "headline": msgspec.to_builtins(headline.of(typed(status)))}
+    return {**status, "headline": msgspec.to_builtins(headline.summarize(typed(status)))}
 
 
 class Machine:

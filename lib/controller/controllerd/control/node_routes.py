@@ -19,7 +19,7 @@ from controller.domain.addresses.reporter import local_endpoints
 from controller.unit.unix_http import Handler, Response
 from dbaccessor.member.policy import headline
 from dbaccessor.member.reporting import metrics
-from dbaccessor.member.reporting.charm_hooks import Shown
+from dbaccessor.member.reporting.charm_hooks import DisplayedStatus
 from dbaccessor.member.worker import Worker
 from dbaccessor.network.handshake import Outcome
 from dbaccessor.status import Status
@@ -77,7 +77,7 @@ class NodeRoutes:
             ("GET", "/metrics"): self._metrics,
             ("GET", "/db-state"): self._db_state,
             ("POST", "/shown"): _no_content(
-                lambda body: self._worker.charm_hooks.has_shown(decoding.from_json(body, Shown))
+                lambda body: self._worker.charm_hooks.record_displayed_status(decoding.from_json(body, DisplayedStatus))
             ),
             ("POST", "/unit-leaves"): _no_content(lambda _: self._worker.charm_hooks.end()),
             ("POST", "/leave"): self._leave,
@@ -94,7 +94,7 @@ class NodeRoutes:
             endpoints = list(local_endpoints(self._worker.conf)[0])
         notes = list(self._address_notes())
         full_status = msgspec.structs.replace(
-            status, **self._facts, headline=headline.of(status), address_notes=notes, api_addresses=endpoints
+            status, **self._facts, headline=headline.summarize(status), address_notes=notes, api_addresses=endpoints
         )
         return decoding.convert(plain_document(msgspec.to_builtins(full_status)), Status)
 

@@ -76,7 +76,7 @@ class LocalLeader:
         return Survey(leading.dqlite_id, leading.members, reports, progress, self.timing)
 
     async def poll(self) -> None:
-        await self.peers.round()
+        await self.peers.poll()
 
     async def connect(self) -> Connection:
         return await connect(self.node)

@@ -33,5 +33,5 @@ def wait(view: View, identity: Identity) -> Wait | None:
     return Wait(
         "start",
         f"after the reboot, this node is waiting for Juju's start hook or for a response from {names}",
-        f"start these controllers' machines; if they are permanently lost, use {remedies.of(view.conf).recover}",
+        f"start these controllers' machines; if they are permanently lost, use {remedies.for_mode(view.conf).recover}",
     )

@@ -61,12 +61,12 @@ def of(conf: ControllerConf | None, identity: Identity | None, nodes: Iterable[s
     return ClusterIdentity(identity.cluster_uuid, epoch, identity.name, frozenset(nodes))
 
 
-def notice(view: View) -> Wait | None:
+def check_foreign_members(view: View) -> Wait | None:
     """Return a Wait that names the listed members whose data belongs to another cluster, or None if there are none."""
-    return beside_foreign(view.foreign) if view.foreign else None
+    return foreign_data_wait(view.foreign) if view.foreign else None
 
 
-def beside_foreign(foreign: Iterable[str]) -> Wait:
+def foreign_data_wait(foreign: Iterable[str]) -> Wait:
     """Return a Wait that reports that these members hold the data of another cluster with the same name."""
     member_ids = ", ".join(natural_order.sort(foreign))
     return Wait("cluster", f"member {member_ids} has the data of another cluster with the same name", _REMEDY)
@@ -83,7 +83,7 @@ def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait 
     if not others <= {*view.foreign, *conf.departed}:
         return None
     if view.foreign or not (unheard_ids := view.unheard & conf.others.keys()):
-        return notice(view)
+        return check_foreign_members(view)
     member_ids = ", ".join(natural_order.sort(unheard_ids))
     reason = (
         f"this node has run alone, and will not start with a longer member list until {view.noun} {member_ids} responds"
@@ -91,7 +91,7 @@ def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait 
     return Wait("cluster", reason, "start the new members, or list them as departed until they are ready")
 
 
-def to_join(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wait:
+def joinable_peers(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wait:
     """Return the holders that a new node may join. If they belong to several clusters, choose the majority's."""
     holders_per_cluster = Counter(peer.epoch.cluster_id for peer in holders if peer.epoch is not None)
     if conf.has_rule(Rule.NAME_IDENTIFIES_CLUSTER) or len(holders_per_cluster) <= 1:

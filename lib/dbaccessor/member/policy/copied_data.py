@@ -26,7 +26,7 @@ COPY: Final = "the data directory is a copy or is incomplete, and may lack the n
 def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | Reconfigure | Wait:
     """Put the copy aside if a running peer has all its entries, reconfigure if it has the newest log, or wait."""
     local_end = view.disk.last
-    recover = remedies.of(conf).recover
+    recover = remedies.for_mode(conf).recover
     peers_with_log = [p for p in view.peers if p.holds_data and p.epoch == identity.epoch and not p.empty]
     for peer in peers_with_log:
         if peer.running and peer.last >= local_end > NO_ENTRY:
@@ -35,19 +35,19 @@ def decide(view: View, conf: ControllerConf, identity: Identity) -> PutAside | R
     required_ids = {*map(controller_of, others), *conf.others, *conf.db_unresolved}
     if strangers := view.strangers - required_ids - set(conf.departed):
         reason = f"{COPY}; the configuration may also be outdated, because it does not list {view.named(*strangers)}"
-        return Wait("data", reason, remedies.of(conf).newer_conf)
+        return Wait("data", reason, remedies.for_mode(conf).newer_conf)
     if silent_ids := required_ids - {p.controller_id for p in view.peers if p.answers}:
         remedy = f"start {view.named(*silent_ids)}; if that is not possible, use {recover}"
         return Wait("data", f"{COPY}; no response from {view.named(*silent_ids)}", remedy)
-    if doubt := witnesses.doubt(view, required_ids):
+    if doubt := witnesses.describe_unproven_peers(view, required_ids):
         remedy = f"mount its disk or put its data back, then restart it; if that is not possible, use {recover}"
-        return cluster_identity.notice(view) or Wait("data", f"{COPY}; {doubt}", remedy)
+        return cluster_identity.check_foreign_members(view) or Wait("data", f"{COPY}; {doubt}", remedy)
     if not local_end.index or not all(p.last.index for p in peers_with_log):
         remedy = f"if this persists, use {recover}"
         return Wait("data", f"{COPY}; the members are determining which of them has the newest log", remedy)
     originals = [p.controller_id for p in peers_with_log if not p.copied]
     _, newest_id = max([(local_end, identity.controller_id), *((p.last, p.controller_id) for p in peers_with_log)])
-    see_status = f"see {remedies.of(conf).status} there"
+    see_status = f"see {remedies.for_mode(conf).status} there"
     if len(originals) > 1:
         reason = f"{COPY}; {view.named(*originals)} have their original directories, but no leader"
         return Wait("data", reason, see_status)

@@ -211,11 +211,13 @@ def _decide_without_data(view: View, conf: ControllerConf) -> Action:
 def _decide_join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
     """Join through the leader of the newest epoch. `resuming` means that an earlier join was interrupted."""
     holders = [p for p in view.holders if p.superseded is None]
-    members = holders if resuming else cluster_identity.to_join(conf, holders)
+    members = holders if resuming else cluster_identity.joinable_peers(conf, holders)
     if isinstance(members, Wait):
         return members
     if not members:
-        return cluster_identity.notice(view) or Wait("join", *reasons.no_member_found(view, conf, resuming=resuming))
+        return cluster_identity.check_foreign_members(view) or Wait(
+            "join", *reasons.no_member_found(view, conf, resuming=resuming)
+        )
     newest_epoch = max((p.epoch for p in members if p.epoch is not None), key=lambda e: e.number, default=None)
     if rivals := [p for p in members if epochs.rival_of(newest_epoch, p.epoch)]:
         return Wait("epoch", *reasons.rival_epochs(conf, newest_epoch, rivals[0]))
@@ -243,7 +245,7 @@ def _decide_while_running(view: View, conf: ControllerConf, identity: Identity, 
     if (running.leader or running.silent_seconds < view.hold_seconds) and (split := _check_split(view, conf, identity)):
         return Serve(split.reason, split, is_split=True)
     if running.leader:
-        notice = epochs.rival_notice(view, identity) or cluster_identity.notice(view)
+        notice = epochs.rival_notice(view, identity) or cluster_identity.check_foreign_members(view)
         if notice is None and (epoch_problem := epochs.later_epoch(conf, identity)):
             notice = Wait("epoch", *reasons.serving_in_old_epoch(conf, epoch_problem))
         return Serve(reasons.serving(identity, running.leader), notice)

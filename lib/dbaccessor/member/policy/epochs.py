@@ -37,7 +37,7 @@ def rival_notice(view: View, identity: Identity) -> Wait | None:
             return Wait(
                 "epoch",
                 f"{view.named(peer.controller_id)} and this one are in rival epochs {peer.epoch} and {identity.epoch}",
-                f"choose which data to keep with {remedies.of(view.conf).recover}",
+                f"choose which data to keep with {remedies.for_mode(view.conf).recover}",
             )
     return None
 

@@ -23,7 +23,7 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
     """
     identity = view.disk.identity
     running = view.running
-    advice = remedies.of(view.conf)
+    advice = remedies.for_mode(view.conf)
     if identity is None or identity.state != "member" or identity.superseded is not None:
         return "this node is not a member of a cluster: choose one that is"
     if running is None or not running.answers:
@@ -89,7 +89,7 @@ def _check_is_voter(role: str, identity: Identity, voters: frozenset[str]) -> st
 
 def _check_log_is_newest(view: View, identity: Identity, running: Running) -> str | None:
     """Return a refusal if any member may have a newer log, even if its node is stopped."""
-    advice = remedies.of(view.conf)
+    advice = remedies.for_mode(view.conf)
     same_epoch = [p for p in view.holders if p.epoch == identity.epoch and p.superseded is None]
     for peer in same_epoch:
         if peer.last.index or peer.empty:
@@ -140,7 +140,7 @@ def _check_silent_voters(view: View, identity: Identity, voters: frozenset[str])
     silent_ids = natural_order.sort(i for i in others if not view.peer(i).answers)
     if not silent_ids or len(silent_ids) < quorum.quorum(len(voters) - 1):
         return None
-    advice = remedies.of(view.conf)
+    advice = remedies.for_mode(view.conf)
     if len(silent_ids) == 1:
         return (
             f"{view.named(silent_ids[0])} is not responding and may have continued alone: revive it or, if you are sure"

@@ -17,7 +17,7 @@ _BLOCKING: Final = ("disk", "listen")
 _ROLES: Final = ("voter", "stand-by", "spare")
 
 
-def of(status: Status) -> Headline:
+def summarize(status: Status) -> Headline:
     """Return the controller's line and the cluster's line for this status."""
     local = _describe_controller(status)
     cluster = status.cluster

@@ -34,7 +34,7 @@ class Evidence:
     reached_by: Mapping[str, Collection[str]] = field(default_factory=dict)
 
 
-def obstacle(member: str, evidence: Evidence, *, is_long_silent: bool) -> str | None:
+def reason_not_to_follow(member: str, evidence: Evidence, *, is_long_silent: bool) -> str | None:
     """Return why this node must not follow `member` to the address where it now responds, or None if it may."""
     if witness_ids := evidence.reached_by.get(member):
         return f"member {_format_ids(witness_ids)} is still in contact with another process running as member {member}"

@@ -39,14 +39,14 @@ def conf_of_other_controller(conf: ControllerConf, identity: Identity) -> tuple[
             f"the configuration is {conf.noun} {conf.controller_id}'s, but this node is {conf.noun}"
             f" {identity.controller_id}'s"
         ),
-        f"write the configuration for {conf.noun} {identity.controller_id}; {remedies.of(conf).conf}",
+        f"write the configuration for {conf.noun} {identity.controller_id}; {remedies.for_mode(conf).conf}",
     )
 
 
 def conf_of_other_cluster(conf: ControllerConf, identity: Identity) -> tuple[str, str]:
     return (
         f"the configuration is for cluster {conf.cluster_uuid}, but this node is a member of {identity.cluster_uuid}",
-        f"if the configuration is correct, restart {remedies.of(conf).process}: it will move its data to aside/",
+        f"if the configuration is correct, restart {remedies.for_mode(conf).process}: it will move its data to aside/",
     )
 
 
@@ -73,7 +73,7 @@ def data_kept_until_leader(view: View, reason: str) -> tuple[str, str]:
         f"{reason}; it stays in place until the others have a leader",
         (
             "start the other members, or put the correct files back; if neither is possible, use"
-            f" {remedies.of(view.conf).recover}"
+            f" {remedies.for_mode(view.conf).recover}"
         ),
     )
 
@@ -83,7 +83,9 @@ def damaged_or_copied_data(view: View) -> str:
 
 
 def damaged_data_without_leader(view: View) -> tuple[str, str]:
-    return _damage(view), f"start the other members; if they are lost, use {remedies.of(view.conf).recover} --salvage"
+    return _damage(
+        view
+    ), f"start the other members; if they are lost, use {remedies.for_mode(view.conf).recover} --salvage"
 
 
 def _damage(view: View) -> str:
@@ -102,13 +104,13 @@ def missing_data_without_leader(conf: ControllerConf, identity: Identity) -> tup
         f"the data of {identity.name} is missing, and the others have no leader",
         (
             "put the data back, or start one of the others; if all have put their data aside, use"
-            f" {remedies.of(conf).recover}"
+            f" {remedies.for_mode(conf).recover}"
         ),
     )
 
 
 def last_member_without_data(conf: ControllerConf, *, had_data: bool) -> tuple[str, str]:
-    advice = remedies.of(conf)
+    advice = remedies.for_mode(conf)
     return (
         f"cluster {conf.cluster_uuid} exists, but its data is missing from this {conf.noun}, which is the last one",
         f"put the data back, or use {advice.recover}{'' if had_data else advice.bootstrap}",
@@ -127,7 +129,7 @@ def superseded_data(identity: Identity) -> str:
 
 
 def stopped_in_old_epoch(conf: ControllerConf, epoch_problem: str) -> tuple[str, str]:
-    return epoch_problem, f"start a {conf.noun} from that epoch; if none is left, use {remedies.of(conf).recover}"
+    return epoch_problem, f"start a {conf.noun} from that epoch; if none is left, use {remedies.for_mode(conf).recover}"
 
 
 def serving_in_old_epoch(conf: ControllerConf, epoch_problem: str) -> tuple[str, str]:
@@ -135,7 +137,7 @@ def serving_in_old_epoch(conf: ControllerConf, epoch_problem: str) -> tuple[str,
         epoch_problem,
         (
             f"before all {conf.noun}s are next stopped at the same time, choose which data to keep with"
-            f" {remedies.of(conf).recover}"
+            f" {remedies.for_mode(conf).recover}"
         ),
     )
 
@@ -147,7 +149,7 @@ def restart_in_old_epoch(epoch_problem: str) -> str:
 def rival_epochs(conf: ControllerConf, epoch: Epoch | None, rival: Peer) -> tuple[str, str]:
     return (
         f"the members are in rival epochs, {epoch} and {rival.epoch}",
-        f"choose which data to keep with {remedies.of(conf).recover}",
+        f"choose which data to keep with {remedies.for_mode(conf).recover}",
     )
 
 
@@ -174,7 +176,7 @@ def joining(conf: ControllerConf, leader: str, *, resuming: bool) -> str:
 def no_member_found(view: View, conf: ControllerConf, *, resuming: bool) -> tuple[str, str]:
     """Explain why no responding peer has the cluster's data. The most specific cause is reported."""
     if distrusted := view.named(*(p.controller_id for p in view.peers if p.distrusted)):
-        return f"this {conf.noun} can reach {distrusted}, but a certificate was rejected", remedies.of(conf).trust
+        return f"this {conf.noun} can reach {distrusted}, but a certificate was rejected", remedies.for_mode(conf).trust
     outsiders = ", ".join(p.controller_id for p in view.peers if p.name and not p.same_cluster)
     if outsiders and conf.mode is Mode.STANDALONE:
         return (
@@ -190,7 +192,7 @@ def no_member_found(view: View, conf: ControllerConf, *, resuming: bool) -> tupl
 
 
 def _no_member_remedy(view: View, conf: ControllerConf, *, resuming: bool) -> str:
-    advice = remedies.of(conf)
+    advice = remedies.for_mode(conf)
     if conf.cluster_uuid in view.disk.held and not resuming:
         return f"start one of the others; if all have put their data aside, use {advice.recover} with those directories"
     if conf.bootstrapped and conf.mode is Mode.STANDALONE and not resuming:
@@ -239,7 +241,7 @@ def node_busy(conf: ControllerConf) -> str:
 def node_not_responding(conf: ControllerConf) -> tuple[str, str]:
     return (
         f"this {conf.noun}'s node is not responding",
-        f"if this persists, check the log and restart {remedies.of(conf).process}",
+        f"if this persists, check the log and restart {remedies.for_mode(conf).process}",
     )
 
 
@@ -247,11 +249,11 @@ def node_not_responding(conf: ControllerConf) -> tuple[str, str]:
 
 
 def has_left(conf: ControllerConf, identity: Identity) -> tuple[str, str]:
-    return f"{identity.name} has left the cluster permanently", remedies.of(conf).after_leaving
+    return f"{identity.name} has left the cluster permanently", remedies.for_mode(conf).after_leaving
 
 
 def removed(conf: ControllerConf, identity: Identity) -> tuple[str, str]:
-    return f"{identity.name} was removed from the cluster", remedies.of(conf).after_removal
+    return f"{identity.name} was removed from the cluster", remedies.for_mode(conf).after_removal
 
 
 def removed_but_listed(conf: ControllerConf, identity: Identity) -> str:

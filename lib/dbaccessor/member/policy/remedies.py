@@ -128,16 +128,16 @@ def named(conf: ControllerConf | None, controller_ids: Iterable[str]) -> str:
     ids = natural_order.sort(controller_ids)
     names = [units[i] for i in ids if i in units]
     if without_unit := [i for i in ids if i not in units]:
-        names.append(f"{of(conf).noun}{'s' if len(without_unit) > 1 else ''} {', '.join(without_unit)}")
+        names.append(f"{for_mode(conf).noun}{'s' if len(without_unit) > 1 else ''} {', '.join(without_unit)}")
     return ", ".join(names)
 
 
 def may_be_rebooting(conf: ControllerConf | None, unchanged_seconds: float) -> bool:
     """Return whether it is too early to advise a repair. Only the charm waits, as Juju shows advice unprompted."""
-    return of(conf) is CHARM and unchanged_seconds < timing.REBOOT_SECONDS
+    return for_mode(conf) is CHARM and unchanged_seconds < timing.REBOOT_SECONDS
 
 
-def silence(
+def not_responding(
     conf: ControllerConf | None,
     silent: Collection[str],
     absences: Mapping[str, str] = {},
@@ -155,7 +155,7 @@ def silence(
     if missing_ids := [i for i in staying_ids if not absences.get(i)]:
         problem = f"{named(conf, missing_ids)} {'is' if len(missing_ids) == 1 else 'are'} not responding"
         if failed_ids := [i for i in missing_ids if i not in rebooting]:
-            removal_advice = of(conf).gone_with_quorum if has_quorum else of(conf).gone
+            removal_advice = for_mode(conf).gone_with_quorum if has_quorum else for_mode(conf).gone
             return problem, f"revive {named(conf, failed_ids)}, or {removal_advice}"
         return problem, "" if has_quorum else "unless this is a reboot, check the machines and the network"
     if staying_ids:
@@ -180,7 +180,7 @@ def no_quorum(
     A silent controller that is not in `members` has not joined yet, so it is reported as starting, not as failed.
     """
     if not silent:
-        return f"no quorum, although every remaining {of(conf).noun} is responding", of(conf).rebuild
+        return f"no quorum, although every remaining {for_mode(conf).noun} is responding", for_mode(conf).rebuild
     lost_ids = [i for i in silent if i in members]
     if not lost_ids:
         return f"no quorum until {named(conf, silent)} {'has' if len(silent) == 1 else 'have'} started", ""
@@ -195,7 +195,7 @@ def no_quorum(
             f"no quorum: writes resume when {awaited_units} started",
             "if a new machine is stuck, remove its unit with --force",
         )
-    reason, remedy = silence(conf, lost_ids, absences, has_quorum=False, rebooting=rebooting)
+    reason, remedy = not_responding(conf, lost_ids, absences, has_quorum=False, rebooting=rebooting)
     return f"no quorum: {reason}", remedy
 
 
@@ -203,7 +203,7 @@ def split(conf: ControllerConf | None, rivals: Sequence[str]) -> tuple[str, str]
     """Return (problem, remedy) for a split in which these controllers are in a rival epoch."""
     verb = "is" if len(rivals) == 1 else "are"
     problem = f"the cluster has split: {named(conf, rivals)} {verb} in a rival epoch"
-    return problem, f"stop the writers, then choose which data to keep with {of(conf).recover}"
+    return problem, f"stop the writers, then choose which data to keep with {for_mode(conf).recover}"
 
 
 def too_few_members(conf: ControllerConf | None) -> str:
@@ -215,15 +215,15 @@ def too_few_members(conf: ControllerConf | None) -> str:
         }
         if len({*conf.pending_units, *(unit for i, unit in conf.units.items() if i in staying_ids)}) >= VOTERS:
             return GROWING
-    return f"{NOT_HA}; {of(conf).grow}"
+    return f"{NOT_HA}; {for_mode(conf).grow}"
 
 
 def critical_domains(conf: ControllerConf | None, domains: Sequence[str]) -> str | None:
     """Return advice for a cluster that would lose its quorum with any one of these failure domains, or None."""
-    return f"losing zone {' or '.join(domains)} stops writes: {of(conf).spread}" if domains else None
+    return f"losing zone {' or '.join(domains)} stops writes: {for_mode(conf).spread}" if domains else None
 
 
-def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None:
+def unjoined_members(conf: ControllerConf | None, members: Collection[str]) -> str | None:
     """Return advice if a standalone member lists peers that are not among these joined `members`, or else None."""
     if (
         conf is None
@@ -241,7 +241,7 @@ def awaited(conf: ControllerConf | None, members: Collection[str]) -> str | None
     return f"{problem}: if it is running, see its status; otherwise start it, or use dbaccessor remove-member"
 
 
-def instead_of(command: str, conf: ControllerConf) -> str | None:
+def alternative_to_command(command: str, conf: ControllerConf) -> str | None:
     """Return what to do instead of one of the `JUJU_COMMANDS`, or None if that command works for this member."""
     if conf.mode is Mode.CHARM:
         return f"Juju manages these members, so use {JUJU_COMMANDS[command]}"
@@ -256,14 +256,14 @@ def no_address(conf: ControllerConf) -> tuple[str, str]:
     """Return (problem, remedy) for a controller that has no address in the configuration."""
     me = conf.controller_id
     if me in conf.departed:
-        return f"{named(conf, [me])} was removed from the cluster", of(conf).after_removal
+        return f"{named(conf, [me])} was removed from the cluster", for_mode(conf).after_removal
     return (
         f"the configuration (generation {conf.generation}) does not assign {named(conf, [me])} an address",
-        of(conf).address,
+        for_mode(conf).address,
     )
 
 
-def of(conf: ControllerConf | None) -> Remedies:
+def for_mode(conf: ControllerConf | None) -> Remedies:
     """Return the remedies for the member's mode, or the charm's if there is no controller.conf."""
     return CHARM if conf is None else _BY_MODE[conf.mode]
 

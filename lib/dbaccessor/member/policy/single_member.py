@@ -38,7 +38,7 @@ def decide(view: View, conf: ControllerConf, identity: Identity, running: Runnin
     if wait is not None:
         return wait
     if not others:
-        remedy = f"check the log and restart {remedies.of(conf).process}"
+        remedy = f"check the log and restart {remedies.for_mode(conf).process}"
         return Wait("leader", "no leader, although this node is the only member", remedy)
     reason = f"generation {conf.generation} lists only this {view.noun}; {', '.join(others)} silent for the hold time"
     return Reconfigure(others, f"no leader; {reason}")
@@ -113,12 +113,12 @@ def _check_configuration(view: View, conf: ControllerConf) -> Wait | None:
         return Wait("leader", f"no leader, and the configuration does not assign this {view.noun} an address", remedy)
     listed_ids = {*conf.others, *conf.db_unresolved, *_members_not_departed(view, conf)} - {conf.controller_id}
     if not all(witnesses.has_no_entries(view.peer(i), view) for i in listed_ids):
-        if cluster_wait := cluster_identity.notice(view):
+        if cluster_wait := cluster_identity.check_foreign_members(view):
             return cluster_wait
         # The message also lists silent peers that are missing from the configuration, unless they have departed.
         polled_ids = listed_ids | {p.controller_id for p in view.peers} - set(conf.departed)
         silent_ids = [i for i in polled_ids if not view.peer(i).answers]
-        if not silent_ids and (doubt := witnesses.doubt(view, listed_ids)):
+        if not silent_ids and (doubt := witnesses.describe_unproven_peers(view, listed_ids)):
             return Wait("leader", f"no quorum: {doubt}", witnesses.REMEDY)
         if not silent_ids and any(
             view.peer(i).unchanged_seconds < _ELECTION_HOLD_TIMES * view.hold_seconds for i in listed_ids
@@ -138,7 +138,7 @@ def _check_configuration(view: View, conf: ControllerConf) -> Wait | None:
             "leader",
             f"no leader; the configuration (generation {conf.generation}) is not newer than the last join"
             f" (generation {view.recorded_generation})",
-            remedies.of(conf).newer_conf,
+            remedies.for_mode(conf).newer_conf,
         )
     return None
 
@@ -159,7 +159,7 @@ def _check_replaced_data(view: View, conf: ControllerConf) -> Wait | None:
         "leader",
         f"no quorum: the data on {view.named(*replaced_ids)} predates a rejoin under a new identity",
         f"put the newer data back; if it is lost, stop {view.named(*replaced_ids)} and rebuild the cluster on"
-        f" {view.named(newest.controller_id)} with {remedies.of(conf).force}, which can lose writes",
+        f" {view.named(newest.controller_id)} with {remedies.for_mode(conf).force}, which can lose writes",
     )
 
 
@@ -186,10 +186,10 @@ def _check_members_silent(view: View, others: tuple[str, ...]) -> Wait | None:
                 "leader",
                 f"no leader; {view.named(peer.controller_id)} was removed but is still responding with this cluster's"
                 " data",
-                f"stop {remedies.of(view.conf).process} on {view.named(peer.controller_id)}",
+                f"stop {remedies.for_mode(view.conf).process} on {view.named(peer.controller_id)}",
             )
         if not peer.answers and peer.silent_seconds is None:
-            remedy = f"if this persists, use {remedies.of(view.conf).recover}"
+            remedy = f"if this persists, use {remedies.for_mode(view.conf).recover}"
             return Wait("leader", f"no leader; member {name} could not be contacted yet", remedy)
         if not peer.answers and (peer.silent_seconds or 0.0) < view.hold_seconds:
             return Wait("leader", f"no leader; member {name} has not been silent for long enough")
@@ -199,7 +199,7 @@ def _check_members_silent(view: View, others: tuple[str, ...]) -> Wait | None:
 def _check_log_is_newest(conf: ControllerConf, identity: Identity, running: Running) -> Wait | None:
     """Return a Wait if anything suggests that this node's log is not the newest (precondition 3)."""
     problem = _explain_outdated_log(conf, identity, running)
-    remedy = f"compare the members' data with {remedies.of(conf).recover}"
+    remedy = f"compare the members' data with {remedies.for_mode(conf).recover}"
     return Wait("leader", f"no leader; {problem}", remedy) if problem else None
 
 

@@ -137,7 +137,7 @@ class View:
     @property
     def noun(self) -> str:
         """Return the term for a member in this mode, for use in messages."""
-        return remedies.of(self.conf).noun
+        return remedies.for_mode(self.conf).noun
 
     def named(self, *controller_ids: str) -> str:
         """Format these controllers for use in a message."""

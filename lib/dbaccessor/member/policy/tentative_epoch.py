@@ -24,7 +24,7 @@ ASKING = "asking the other members whether they are still serving, before the re
 
 
 @dataclass(frozen=True)
-class Other:
+class RespondingMember:
     """A member that responded with data from a cluster of the same name. `backup` is as in its Identity."""
 
     controller_id: str
@@ -52,7 +52,7 @@ class Withdraw:
 Verdict = Announce | Withdraw | PutAside | Supersede | Wait
 
 
-def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Verdict:
+def judge(identity: Identity, others: Sequence[RespondingMember], doubt: str | None) -> Verdict:
     """Return the verdict on the tentative epoch. `doubt` describes a member that may be serving but did not respond."""
     if verdict := _yield_to_other(identity, others):
         return verdict
@@ -69,7 +69,7 @@ def judge(identity: Identity, others: Sequence[Other], doubt: str | None) -> Ver
             reason = f"member {other.controller_id} is already serving another cluster with the same name"
             return Wait("cluster", reason, f"{KEEP_OTHERS}; or correct the member list")
         if other.is_foreign:
-            return cluster_identity.beside_foreign([other.controller_id])
+            return cluster_identity.foreign_data_wait([other.controller_id])
     if doubt is not None:
         return Wait(TOPIC, doubt, "fix that, or repeat the restore or recovery with --force")
     return Announce()
@@ -96,7 +96,7 @@ def wait_for_restored(view: View, identity: Identity) -> Wait | None:
     return None
 
 
-def _yield_to_other(identity: Identity, others: Sequence[Other]) -> PutAside | Supersede | None:
+def _yield_to_other(identity: Identity, others: Sequence[RespondingMember]) -> PutAside | Supersede | None:
     for other in others:
         if not (other.is_tentative or other.is_foreign) and other.epoch.number > identity.epoch.number:
             return Supersede(other.epoch, f"epoch {other.epoch} exists; the restored data is from {identity.epoch}")
@@ -107,13 +107,13 @@ def _yield_to_other(identity: Identity, others: Sequence[Other]) -> PutAside | S
     return None
 
 
-def _is_serving_same_restore(other: Other, identity: Identity) -> bool:
+def _is_serving_same_restore(other: RespondingMember, identity: Identity) -> bool:
     """Return whether `other` is serving, and has a lower epoch only because this member was restored repeatedly."""
     first_number = None if identity.tentative is None else identity.tentative.first_number
     return other.has_leader and first_number is not None and other.epoch.number >= first_number
 
 
-def _find_objection(identity: Identity, others: Sequence[Other]) -> str | None:
+def _find_objection(identity: Identity, others: Sequence[RespondingMember]) -> str | None:
     is_forced = identity.tentative is not None and identity.tentative.is_forced
     for other in others:
         if other.is_foreign and not other.is_tentative:
@@ -125,7 +125,7 @@ def _find_objection(identity: Identity, others: Sequence[Other]) -> str | None:
     return None
 
 
-def _takes_precedence(other: Other, identity: Identity) -> bool:
+def _takes_precedence(other: RespondingMember, identity: Identity) -> bool:
     """Return whether `other` wins: by higher epoch number, then by being announced, then by lower controller id."""
     if not epochs.rival_of(identity.epoch, other.epoch):
         return other.epoch.number > identity.epoch.number

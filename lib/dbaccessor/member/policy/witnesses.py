@@ -34,7 +34,7 @@ def has_no_entries(peer: Peer, view: View) -> bool:
     return peer.gave_up_data or (peer.empty and peer.name in view.members)
 
 
-def doubt(view: View, controller_ids: Iterable[str]) -> str | None:
+def describe_unproven_peers(view: View, controller_ids: Iterable[str]) -> str | None:
     """Describe those of these controllers that report no entries but may have some elsewhere, or return None."""
     peers = map(view.peer, natural_order.sort(controller_ids))
     doubtful_ids = [peer.controller_id for peer in peers if shows_no_entries(peer) and not has_no_entries(peer, view)]

@@ -28,14 +28,14 @@ class Refusal(NamedTuple):
 NO_EXTRA: Final = Refusal("crowded", "half of the permitted connections are in use, and this connection is optional")
 
 
-def crowding(hello: Hello, count: int, limit: int, reason: str) -> Refusal | None:
+def check_connection_limit(hello: Hello, count: int, limit: int, reason: str) -> Refusal | None:
     """Return a Refusal if `count` open connections leave no room for this one. `reason` is used at the limit."""
     if hello.is_extra and count >= limit // 2:
         return NO_EXTRA
     return Refusal("crowded", reason) if count >= limit else None
 
 
-def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Collection[str] = ()) -> Refusal | None:
+def check_hello(hello: Hello, own: Answer, peer: Peer | None = None, departed: Collection[str] = ()) -> Refusal | None:
     """Return why the local node must not serve `hello`, or None if it may. `own` is the node's current Answer.
 
     `peer` is the identity in the caller's certificate, or None without TLS. An "identity" Hello is refused only if it
@@ -64,10 +64,10 @@ def refusal(hello: Hello, own: Answer, peer: Peer | None = None, departed: Colle
         return Refusal("name", f"this node is {own.name}, not {hello.target}")
     if not own.running:
         return Refusal("not-running", "this node's database is not running")
-    return None if peer is None else departure(hello, own, peer, departed)
+    return None if peer is None else check_departed(hello, own, peer, departed)
 
 
-def departure(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) -> Refusal | None:
+def check_departed(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) -> Refusal | None:
     """Return a Refusal if the caller is a controller that has left permanently, or None if it may connect.
 
     A controller has left permanently if controller.conf lists it as departed, or if its certificate's authority was

@@ -44,7 +44,7 @@ class Advertisement:
         self._nodes: tuple[str, ...] = ()
         self._sightings: tuple[Sighting, ...] = ()
 
-    def become(self, identity: Identity | None) -> None:
+    def set_identity(self, identity: Identity | None) -> None:
         """Switch to this identity. Call `publish` afterwards."""
         self.identity = identity
         self._dialer.hides_epoch = identity is not None and identity.tentative is not None
@@ -84,7 +84,7 @@ class Advertisement:
 
     def use_latency(self, latency_ms: int) -> None:
         self._dialer.timing = timing.for_latency(latency_ms)
-        self._proxy.admitted.stretch = timing.stretch(latency_ms)
+        self._proxy.admitted.timeout_factor = timing.stretch(latency_ms)
 
     def publish(self, state: Answer) -> None:
         """Set the proxy's response to other controllers, from the local node's `state` and the current identity."""
@@ -132,7 +132,7 @@ class Advertisement:
         dialer.changes = state.changes
         self._update_caller()
 
-    def tell(self, sightings: Iterable[Sighting]) -> None:
+    def publish_sightings(self, sightings: Iterable[Sighting]) -> None:
         """Publish the sightings immediately.
 
         A restarting member is waiting for them, and the worker's current step may be slow.
@@ -140,7 +140,7 @@ class Advertisement:
         self._sightings = tuple(sightings)
         self._proxy.facts = msgspec.structs.replace(self._proxy.facts, sightings=self._sightings)
 
-    async def bar(self, process: str) -> None:
+    async def ban_process(self, process: str) -> None:
         """Ban this process of another member: close the node's connections to it, and refuse new ones."""
         if process in self._dialer.barred:
             return
@@ -148,7 +148,7 @@ class Advertisement:
         self._proxy.facts = msgspec.structs.replace(self._proxy.facts, barred=self._dialer.barred)
 
         async def close() -> None:
-            incoming = {task: connection.hello.process for task, connection in self._proxy.admitted.guests.items()}
+            incoming = {task: connection.hello.process for task, connection in self._proxy.admitted.connections.items()}
             for task, peer_process in (incoming | self._raft_dialer.processes).items():
                 if peer_process == process:
                     task.cancel()

@@ -55,7 +55,7 @@ class Applications:
         limit_reason = (
             f"{grant.database} has reached its limit of {grant.max_connections} connections: use smaller pools"
         )
-        if refusal := admission.crowding(hello, count, grant.max_connections, limit_reason):
+        if refusal := admission.check_connection_limit(hello, count, grant.max_connections, limit_reason):
             return refusal
         self.connections[task] = ip, grant
         task.add_done_callback(self.connections.pop)
@@ -144,7 +144,12 @@ class Applications:
                 raise
 
         connection.pump = Pump(
-            stream, node_socket, node=True, owed=pending, arriving=to_node, is_draining=self.is_draining
+            stream,
+            node_socket,
+            node=True,
+            pending_responses=pending,
+            filter_incoming=to_node,
+            is_draining=self.is_draining,
         )
         await connection.pump.run()
 
@@ -155,4 +160,4 @@ class Applications:
 def _refusal(hello: Hello, own: Answer, peer: Peer) -> Refusal | None:
     if hello.purpose not in PURPOSES:
         return Refusal("purpose", "an application's credential only grants access to its own database")
-    return admission.refusal(hello, own, peer)
+    return admission.check_hello(hello, own, peer)

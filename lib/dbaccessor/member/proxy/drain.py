@@ -101,7 +101,9 @@ class Drain:
             self.began_at = time.time()
             self._drained_name = self._name()
             local_writers.draining_nodes.add(self._drained_name)
-            self._wait_task = self._thread.own(wait_until_idle(self._clients, self._set_reason), lambda: None)
+            self._wait_task = self._thread.start_connection_task(
+                wait_until_idle(self._clients, self._set_reason), lambda: None
+            )
         self._users.add(user)
         try:
             await asyncio.wait({self._wait_task})

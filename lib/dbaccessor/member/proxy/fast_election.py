@@ -36,14 +36,14 @@ _PAUSE_SECONDS = 0.003
 _SILENT_STEPS = 12
 # While the leader is active, `watch` sleeps this many steps at a time, so that an idle controller wakes less often.
 _LONG_SLEEP_STEPS = 4
-# To end a failed candidacy, `arrange` moves the node this many terms past the old leader's. The node uses one term for
-# each election, and will have used fewer than this by then.
+# To end a failed candidacy, `start_if_leader_lost` moves the node this many terms past the old leader's. The node uses
+# one term for each election, and will have used fewer than this by then.
 _TERMS_TO_SKIP = 10
 # `stay_connected` polls the other voters this often. A proxy closes a connection after 15 seconds without a request.
 _KEEPALIVE_SECONDS = 2.0
 
 
-def of_proven_library(dialer: Dialer, library: native.Library) -> FastElection | None:
+def create_if_supported(dialer: Dialer, library: native.Library) -> FastElection | None:
     """Return a `FastElection`, or None for an untested libdqlite, which may not understand our raft messages."""
     if library.proven:
         return FastElection(dialer)
@@ -128,7 +128,7 @@ class FastElection:
             self._idle.pop(address).close()
 
     async def watch(self, current: Callable[[], Terms | None]) -> None:
-        """Call `arrange` for each leader that becomes silent. `current` returns the node's terms. Runs until cancelled.
+        """Call `start_if_leader_lost` for each silent leader, until cancelled. `current` returns the node's terms.
 
         Raft alone takes longer, because a follower grants no vote until its own election timeout has expired.
         """
@@ -152,9 +152,9 @@ class FastElection:
                 last_heard = leading, leading.heard_at
             if quiet_steps == _SILENT_STEPS:
                 leading.silent = True
-                await self.arrange(terms)
+                await self.start_if_leader_lost(terms)
 
-    async def arrange(self, terms: Terms) -> None:
+    async def start_if_leader_lost(self, terms: Terms) -> None:
         """Start an election if the leader is lost and this node has the newest log. Takes under 2 election timeouts."""
         timing = self.dialer.timing
         report = terms.report

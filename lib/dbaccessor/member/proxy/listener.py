@@ -90,7 +90,7 @@ def loopback_problem(
     return None
 
 
-async def try_out(address: str, *, local_only: bool) -> None:
+async def check_can_listen(address: str, *, local_only: bool) -> None:
     """Raise CannotListen if this HOST:PORT is in use, or is another machine's IP address.
 
     A name that does not resolve to this machine yet is not an error: the member waits for it, and reports that in its

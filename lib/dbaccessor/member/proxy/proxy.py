@@ -137,7 +137,7 @@ class Proxy:
         await self.thread.call(self.thread.drop_connections())
 
     async def stop(self) -> None:
-        if self.thread.runs:
+        if self.thread.is_running:
             await self.stop_listening()
             await self.drop_connections()
             self.thread.loop.call_soon_threadsafe(self._local.close)
@@ -196,7 +196,7 @@ class Proxy:
                 del self._unidentified[oldest]
                 oldest.cancel()
             stream = Stream(connection)
-            task = self.thread.own(self._serve_guarded(stream, ip), stream.close)
+            task = self.thread.start_connection_task(self._serve_guarded(stream, ip), stream.close)
             self._unidentified[task] = None
             task.add_done_callback(lambda finished_task: self._unidentified.pop(finished_task, None))
 
@@ -274,7 +274,7 @@ class Proxy:
         incoming_filter = None
         stale_seconds = math.inf
         if hello.purpose == "raft":
-            # Get the terms only after `inner` is open. Otherwise they could be from an earlier run of the node.
+            # Get the terms only after `node_socket` is open. Otherwise they could be from an earlier run of the node.
             if (terms := self._terms_of(dqlite_id)) is None:
                 node_socket.close()
                 return
@@ -283,18 +283,23 @@ class Proxy:
             stale_seconds = _STALE_SECONDS
         pending = PendingResponses(self.thread.loop.time) if hello.purpose == "client" else None
         connection.pump = Pump(
-            stream, node_socket, node=True, stale_seconds=stale_seconds, owed=pending, arriving=incoming_filter
+            stream,
+            node_socket,
+            node=True,
+            stale_seconds=stale_seconds,
+            pending_responses=pending,
+            filter_incoming=incoming_filter,
         )
         connection.pump.is_draining = self.drain.is_active
         if raft_listener is not None:
-            raft_listener.is_taken = connection.pump.is_taken
+            raft_listener.is_taken = connection.pump.has_delivered_all
             raft_listener.is_backed_up = connection.pump.is_backed_up
         try:
             await connection.pump.run()
         finally:
             interrupts.abandon(hello.token, self.thread.loop)
         if terms is not None and raft_listener is not None and raft_listener.end() and self._fast_election is not None:
-            await self._fast_election.arrange(terms)
+            await self._fast_election.start_if_leader_lost(terms)
 
     async def _serve_application(self, stream: Stream, ip: str, grant: Grant, hello: Hello) -> None:
         task = _current_task()
@@ -365,10 +370,10 @@ class Proxy:
         hello = connection.hello
         peer = connection.peer
         answer = msgspec.structs.replace(answer, barred=self.facts.barred)  # A process may have been barred meanwhile.
-        refusal = admission.refusal(hello, answer, peer, self.departed)
+        refusal = admission.check_hello(hello, answer, peer, self.departed)
         if refusal is None and hello.purpose in CLIENT_PURPOSES:
             limit_reason = f"this node has reached its limit of {_MAX_CLIENTS} clients"
-            refusal = admission.crowding(hello, self.admitted.count_clients(), _MAX_CLIENTS, limit_reason)
+            refusal = admission.check_connection_limit(hello, self.admitted.count_clients(), _MAX_CLIENTS, limit_reason)
         if refusal is None and hello.purpose not in ("identity", "membership"):
             self.admitted.add(_current_task(), connection)
         if peer is None or admission.is_credible(hello, answer, peer):

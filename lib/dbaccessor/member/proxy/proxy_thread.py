@@ -26,7 +26,7 @@ class ProxyThread:
         self.loop.call_soon_threadsafe(self._start_background)
 
     @property
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         return self._thread.is_alive()
 
     async def stop(self) -> None:
@@ -59,7 +59,7 @@ class ProxyThread:
 
     # Everything below runs on the thread itself.
 
-    def own(self, work: Coroutine[Any, Any, None], close: Callable[[], None]) -> asyncio.Task[None]:
+    def start_connection_task(self, work: Coroutine[Any, Any, None], close: Callable[[], None]) -> asyncio.Task[None]:
         """Run `work`, which serves one connection. When its task ends, call `close`, even if `work` never started."""
         task = self.loop.create_task(work)
         self.serving.add(task)

@@ -41,9 +41,9 @@ class Pump:
     - `node`: true if the local socket leads to a Dqlite node, and must be closed by `workarounds.draining`.
     - `stale_seconds`: if the local side accepts nothing for this long, and then accepts data again, the pump ends. The
       sender then opens a new connection, and resends only what is still needed.
-    - `owed` sees all bytes on a client's connection, and knows which requests are unanswered.
-    - `passing` filters the bytes from the local side to the other controller. It is not used for a client.
-    - `arriving` filters the bytes in the other direction.
+    - `pending_responses` sees all bytes on a client's connection, and knows which requests are unanswered.
+    - `filter_outgoing` filters the bytes from the local side to the other controller. It is not used for a client.
+    - `filter_incoming` filters the bytes in the other direction.
     - `is_draining`: while it returns true, the response to a client's BEGIN is held back until `resume`.
     """
 
@@ -52,9 +52,9 @@ class Pump:
     _: KW_ONLY
     node: bool
     stale_seconds: float = math.inf
-    owed: PendingResponses | None = None
-    passing: Filter | None = None
-    arriving: Filter | None = None
+    pending_responses: PendingResponses | None = None
+    filter_outgoing: Filter | None = None
+    filter_incoming: Filter | None = None
     is_draining: Callable[[], bool] = lambda: False
 
     def __post_init__(self) -> None:
@@ -62,20 +62,39 @@ class Pump:
         self._loop = asyncio.get_running_loop()
         self._finished: asyncio.Future[bool] = self._loop.create_future()
         buffer, stream, inner = memoryview(bytearray(_CHUNK_BYTES)), self.outer.socket, self.inner
-        on_request, on_response = (None, None) if self.owed is None else (self.owed.asked, self.owed.answered)
+        on_request, on_response = (
+            (None, None)
+            if self.pending_responses is None
+            else (self.pending_responses.asked, self.pending_responses.answered)
+        )
         loop, stale_seconds = self._loop, self.stale_seconds
         self._held_response = b""
-        passing = self.passing if self.owed is None else self._filter_response
+        filter_outgoing = self.filter_outgoing if self.pending_responses is None else self._filter_response
         self._ways = (
             _Direction(
-                loop, stream, inner, buffer, lambda: self._end(inside=False), on_request, stale_seconds, self.arriving
+                loop,
+                stream,
+                inner,
+                buffer,
+                lambda: self._end(inside=False),
+                on_request,
+                stale_seconds,
+                self.filter_incoming,
             ),
-            _Direction(loop, inner, stream, buffer, lambda: self._end(inside=True), on_response, passing=passing),
+            _Direction(
+                loop,
+                inner,
+                stream,
+                buffer,
+                lambda: self._end(inside=True),
+                on_response,
+                filter_outgoing=filter_outgoing,
+            ),
         )
 
     @property
     def activity(self) -> Activity:
-        return Activity.IDLE if self.owed is None else self.owed.activity
+        return Activity.IDLE if self.pending_responses is None else self.pending_responses.activity
 
     @property
     def is_held(self) -> bool:
@@ -87,23 +106,23 @@ class Pump:
         A client that asked for a grant would continue without another request, and so would not notice that the node is
         no longer the leader. Its connection is closed instead, and it starts again.
         """
-        if not self._held_response or self.owed is None:
+        if not self._held_response or self.pending_responses is None:
             return
-        if self.owed.asks_for_grant:
+        if self.pending_responses.asks_for_grant:
             self._end(inside=False)
             return
-        self.owed.restart_idle_clock()
+        self.pending_responses.restart_idle_clock()
         self._ways[1].send_held(memoryview(self._held_response))
         self._held_response = b""
 
     def _filter_response(self, data: memoryview) -> memoryview:
-        assert self.owed is not None
-        if self._held_response and self.owed.asks_for_grant:
+        assert self.pending_responses is not None
+        if self._held_response and self.pending_responses.asks_for_grant:
             return data[:0]
         if self._held_response:  # The client has continued without waiting for it.
             data = memoryview(self._held_response + data)
             self._held_response = b""
-        elif self.owed.has_just_begun and self.is_draining():
+        elif self.pending_responses.has_just_begun and self.is_draining():
             self._held_response = data.tobytes()
             return data[:0]
         return data
@@ -118,7 +137,7 @@ class Pump:
         """Return whether the other controller's data is waiting because the local side is not accepting it."""
         return self._ways[0].blocked_since is not None
 
-    def is_taken(self) -> bool:
+    def has_delivered_all(self) -> bool:
         """Return whether the local side has read everything that has arrived, or False if that is unknown."""
         direction = self._ways[0]
         if direction.pending or direction.stopped or not _can_count_unread() or _has_unread(self.inner):
@@ -132,11 +151,11 @@ class Pump:
 
         Call this every few seconds: only this call resets the idle time while a client is still reading a response.
         """
-        if self.owed is None:
+        if self.pending_responses is None:
             return 0.0
         if self.stuck_seconds:
-            self.owed.restart_idle_clock()
-        return self.owed.idle_seconds
+            self.pending_responses.restart_idle_clock()
+        return self.pending_responses.idle_seconds
 
     async def run(self) -> None:
         """Relay until one side closes. If cancelled, close both immediately."""
@@ -199,7 +218,7 @@ class _Direction:
     ended: Callable[[], None]
     listener: Listener | None = None
     stale_seconds: float = math.inf
-    passing: Filter | None = None
+    filter_outgoing: Filter | None = None
     pending: memoryview | bytes = b""
     stopped: bool = False
     # The loop time at which the sink stopped accepting data; None while it accepts everything.
@@ -241,7 +260,7 @@ class _Direction:
                 data = self.buffer[:count]
                 if self.listener is not None:
                     self.listener(data)
-                self._write(data if self.passing is None else self.passing(data))
+                self._write(data if self.filter_outgoing is None else self.filter_outgoing(data))
                 if count < self.whole:
                     break
         except NOT_NOW:

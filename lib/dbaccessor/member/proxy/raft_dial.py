@@ -69,10 +69,10 @@ class RaftDialer:
         thread.background.append(self.dead_links.watch)
 
     def stop(self) -> None:
-        """Disable retries in `connect` until `go_on` is called."""
+        """Disable retries in `connect` until `resume` is called."""
         self._closing.set()
 
-    def go_on(self) -> None:
+    def resume(self) -> None:
         """Enable retries again after `stop`."""
         self._closing.clear()
 
@@ -154,8 +154,8 @@ class RaftDialer:
             on_message=on_message,
             stored=lambda: self._stored(answer.dqlite_id),
         )
-        pump = Pump(stream, ours, node=False, passing=functools.partial(self._guard, stream, repeats))
-        task = self._thread.own(pump.run(), pump.close)
+        pump = Pump(stream, ours, node=False, filter_outgoing=functools.partial(self._guard, stream, repeats))
+        task = self._thread.start_connection_task(pump.run(), pump.close)
         self.processes[task] = answer.process
         task.add_done_callback(self.processes.pop)
         self.dead_links.add(stream.socket, task.cancel)

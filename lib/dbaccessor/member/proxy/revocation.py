@@ -59,11 +59,15 @@ class Accepted:
     def may_be_busy(self) -> bool:
         """Return whether this is a member's program that is silent in a transaction, but within its own limit."""
         pump = self.pump
-        if self.hello.program is None or pump is None or pump.owed is None or pump.is_held:
+        if self.hello.program is None or pump is None or pump.pending_responses is None or pump.is_held:
             return False
         if pump.activity is Activity.IDLE or (self.peer is not None and self.peer.grant is not None):
             return False
-        return _INQUIRY_SECONDS <= max(pump.stuck_seconds, pump.owed.idle_seconds) < pump.owed.busy_limit_seconds
+        return (
+            _INQUIRY_SECONDS
+            <= max(pump.stuck_seconds, pump.pending_responses.idle_seconds)
+            < pump.pending_responses.busy_limit_seconds
+        )
 
 
 @dataclass(eq=False)
@@ -72,35 +76,35 @@ class Admitted:
 
     `facts` returns the local node's current Answer, and `departed` the ids of the permanently removed controllers. For
     each connection that is closed, `count_and_log` is called with the address, a one-word label and a message.
-    `stretch` is greater than 1 on a slow network, and multiplies the time for which a client with a write lock may be
-    silent. `dialer` reaches the member of a silent program.
+    `timeout_factor` is greater than 1 on a slow network, and multiplies the time for which a client with a write lock
+    may be silent. `dialer` reaches the member of a silent program.
     """
 
     facts: Callable[[], Awaitable[Answer]]
     departed: Callable[[], frozenset[str]]
     count_and_log: Callable[[str, str, str], None]
-    guests: dict[asyncio.Task[None], Accepted] = field(default_factory=dict)
-    stretch: float = 1.0
+    connections: dict[asyncio.Task[None], Accepted] = field(default_factory=dict)
+    timeout_factor: float = 1.0
     dialer: Dialer | None = None
     _inquiries: dict[Accepted, Inquiry] = field(default_factory=dict)
 
     def add(self, task: asyncio.Task[None], guest: Accepted) -> None:
-        self.guests[task] = guest
-        task.add_done_callback(lambda finished_task: self.guests.pop(finished_task, None))
+        self.connections[task] = guest
+        task.add_done_callback(lambda finished_task: self.connections.pop(finished_task, None))
 
     def pumps(self) -> list[Pump]:
-        return [guest.pump for guest in self.guests.values() if guest.pump is not None]
+        return [guest.pump for guest in self.connections.values() if guest.pump is not None]
 
     def count_clients(self) -> int:
         """Return the number of client connections, excluding those of applications."""
-        connections = (guest for guest in self.guests.values() if guest.peer is None or guest.peer.grant is None)
+        connections = (guest for guest in self.connections.values() if guest.peer is None or guest.peer.grant is None)
         return sum(guest.hello.purpose in CLIENT_PURPOSES for guest in connections)
 
     async def watch(self) -> None:
         """Close the connections of departed controllers, and of stuck or idle clients. Runs until cancelled."""
         while True:
             await ticks.next_tick(POLL_SECONDS)
-            for task, guest in list(self.guests.items()):
+            for task, guest in list(self.connections.items()):
                 if guest.hello.purpose != "client" or guest.pump is None:
                     continue
                 if guest.pump.stuck_seconds >= STUCK_SECONDS:
@@ -108,7 +112,7 @@ class Admitted:
                 elif guest.pump.idle_seconds() >= IDLE_CLIENT_SECONDS and not self._is_busy(guest):
                     reason = f"no request was pending, and none arrived for {IDLE_CLIENT_SECONDS:g} s"
                     self._disconnect(task, guest, "idle", reason)
-            peers = [guest.peer for guest in self.guests.values() if guest.peer is not None]
+            peers = [guest.peer for guest in self.connections.values() if guest.peer is not None]
             if any(peer.retired or peer.controller_id in self.departed() for peer in peers):
                 await self._close_departed()
 
@@ -118,34 +122,44 @@ class Admitted:
             while True:
                 await ticks.next_tick(WRITERS_POLL_SECONDS)
                 self._update_inquiries(group)
-                self._end_frozen_writers(FROZEN_SECONDS * self.stretch)
+                self._end_frozen_writers(FROZEN_SECONDS * self.timeout_factor)
 
     def _update_inquiries(self, group: asyncio.TaskGroup) -> None:
-        silent = {guest for guest in self.guests.values() if guest.may_be_busy()}
+        silent = {guest for guest in self.connections.values() if guest.may_be_busy()}
         for guest in self._inquiries.keys() - silent:
             self._inquiries.pop(guest).close()
         for guest in silent - self._inquiries.keys():
             if self.dialer is not None and guest.hello.program is not None:
-                self._inquiries[guest] = Inquiry(self.dialer, guest.hello.program, FROZEN_SECONDS * self.stretch, group)
+                self._inquiries[guest] = Inquiry(
+                    self.dialer, guest.hello.program, FROZEN_SECONDS * self.timeout_factor, group
+                )
 
     def _is_busy(self, guest: Accepted) -> bool:
         return guest in self._inquiries and self._inquiries[guest].is_busy
 
     def _end_frozen_writers(self, limit_seconds: float) -> None:
-        clients = [(t, g, g.pump, g.pump.owed) for t, g in self.guests.items() if g.pump and g.pump.owed]
+        clients = [
+            (t, g, g.pump, g.pump.pending_responses)
+            for t, g in self.connections.items()
+            if g.pump and g.pump.pending_responses
+        ]
         own_writers = list(local_writers.writers)
-        has_waiters = any(owed.lock_wait_seconds >= _WAIT_SECONDS for *_, owed in clients)
+        has_waiters = any(pending_responses.lock_wait_seconds >= _WAIT_SECONDS for *_, pending_responses in clients)
         if has_waiters or any(w.descriptor is None and w.silent_seconds >= _WAIT_SECONDS for w in own_writers):
-            for task, guest, pump, owed in clients:
-                is_silent = max(pump.stuck_seconds, owed.idle_seconds) >= limit_seconds and not pump.is_held
-                if owed.holds_lock and is_silent and not self._is_busy(guest):
+            for task, guest, pump, pending_responses in clients:
+                is_silent = (
+                    max(pump.stuck_seconds, pending_responses.idle_seconds) >= limit_seconds and not pump.is_held
+                )
+                if pending_responses.holds_lock and is_silent and not self._is_busy(guest):
                     reason = (
                         f"others are waiting to write, and it was silent for {limit_seconds:g} s in its transaction"
                     )
-                    if guest.hello.program is not None and owed.idle_seconds >= owed.busy_limit_seconds:
-                        reason = (
-                            f"others are waiting to write, and its transaction was idle for {owed.busy_limit_seconds} s"
-                        )
+                    if (
+                        guest.hello.program is not None
+                        and pending_responses.idle_seconds >= pending_responses.busy_limit_seconds
+                    ):
+                        busy_seconds = pending_responses.busy_limit_seconds
+                        reason = f"others are waiting to write, and its transaction was idle for {busy_seconds} s"
                     self._disconnect(task, guest, "frozen", reason)
         # Abort a local writer only if a client is waiting. Our other writers share its blocked event loop anyway.
         if has_waiters:
@@ -161,10 +175,10 @@ class Admitted:
         own_answer = await self.facts()
         if not own_answer.members:
             return  # The members are unknown: the local node is not responding, or is a spare.
-        for task, guest in list(self.guests.items()):
+        for task, guest in list(self.connections.items()):
             if guest.peer is None:
                 continue
-            refusal = admission.departure(guest.hello, own_answer, guest.peer, self.departed())
+            refusal = admission.check_departed(guest.hello, own_answer, guest.peer, self.departed())
             if refusal is not None:
                 self._disconnect(task, guest, refusal.label, refusal.reason)
 

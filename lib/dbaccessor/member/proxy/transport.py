@@ -41,7 +41,7 @@ def create(
 ) -> Transport:
     """Return a transport whose proxy has not started yet. `Proxy` and `Dialer` describe the arguments."""
     dialer = Dialer(Caller(), AddressBook(), timing.for_latency(), on_answer, process=secrets.token_hex(8))
-    election = fast_election.of_proven_library(dialer, native.load())
+    election = fast_election.create_if_supported(dialer, native.load())
     proxy = Proxy(
         on_request,
         on_hello,
@@ -61,7 +61,7 @@ def create(
         on_unparsed=traffic.record_unparsed,
         raft_guards=raft_guards,
     )
-    proxy.thread.background.append(lambda: raft_guards.watch(traffic.asked, lambda: dialer.timing))
+    proxy.thread.background.append(lambda: raft_guards.watch(traffic.newest_vote_request, lambda: dialer.timing))
     if election is not None:
         proxy.thread.background.append(lambda: election.watch(terms))
         proxy.thread.background.append(lambda: election.stay_connected(terms))
@@ -92,7 +92,7 @@ class _RaftTraffic:
         if (terms := self.terms()) is not None:
             terms.record_unparsed(error)
 
-    def asked(self) -> tuple[int, int] | None:
+    def newest_vote_request(self) -> tuple[int, int] | None:
         """Return the node's Dqlite id and the newest term in which it was asked for its vote, or None."""
         terms = self.terms()
         return (terms.dqlite_id, terms.asked_in) if terms is not None and terms.asked_in else None

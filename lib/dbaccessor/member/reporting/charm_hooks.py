@@ -45,7 +45,7 @@ _DEBOUNCE_SECONDS = 1.0
 _HOOK_SECONDS = 15.0
 
 
-class Shown(msgspec.Struct, frozen=True):
+class DisplayedStatus(msgspec.Struct, frozen=True):
     """What a hook has shown in `juju status`. A line is None if it is unknown, or if another unit shows it."""
 
     controller: Line | None = None
@@ -71,9 +71,9 @@ class CharmHooks:
         self._conf_request_at: float | None = None
         self._status_request_at = 0.0
         self._outdated_since = math.inf
-        self._shown = Shown()
+        self._shown = DisplayedStatus()
         # A digest of the data that related applications should have now. The API server sets this.
-        self.present_clients: str | None = None
+        self.current_clients_digest: str | None = None
 
     @property
     def db_state(self) -> DbState | None:
@@ -100,8 +100,8 @@ class CharmHooks:
                 except OSError as error:
                     log.log(logging.DEBUG if self.disk.problem else logging.WARNING, "db-state: %s", error)
             if self.has_charm:
-                self.compare(headline.of(self.status()))
-                self.ask_for_a_newer_map(self.roster.conf, cluster_view)
+                self.request_hook_if_outdated(headline.summarize(self.status()))
+                self.request_newer_conf(self.roster.conf, cluster_view)
 
     async def update(self, identity: Identity, cluster_view: ClusterView) -> None:
         """Save a new db-state if the role or the voters have changed, with a log index at or after that change."""
@@ -120,19 +120,19 @@ class CharmHooks:
         )
         self.notify()
 
-    def has_shown(self, shown: Shown) -> None:
+    def record_displayed_status(self, shown: DisplayedStatus) -> None:
         """Record what a hook has just displayed. Any thread may call this."""
         # Allow the next hook request immediately, unless the hook changed nothing although related applications are out
         # of date. In that case, another hook right now would do no better.
-        if shown != self._shown or shown.clients in (None, self.present_clients):
+        if shown != self._shown or shown.clients in (None, self.current_clients_digest):
             self._status_request_at = 0.0
         self._shown = shown
 
-    def compare(self, present: Headline) -> None:
+    def request_hook_if_outdated(self, present: Headline) -> None:
         """Request a hook if the last hook's results have been out of date for some time. Call this regularly."""
         now = time.monotonic()
         displayed = self._shown
-        clients = self.present_clients
+        clients = self.current_clients_digest
         clients_are_current = None in (displayed.clients, clients) or displayed.clients == clients
         is_current = (
             clients_are_current
@@ -146,7 +146,7 @@ class CharmHooks:
             self._status_request_at = now + _HOOK_SECONDS
             self.notify()
 
-    def ask_for_a_newer_map(self, conf: ControllerConf | None, cluster_view: ClusterView) -> None:
+    def request_newer_conf(self, conf: ControllerConf | None, cluster_view: ClusterView) -> None:
         """Request hooks to refresh the configuration while a peer is silent, or an existing cluster has no leader.
 
         The operator may have removed the silent controller's unit. Juju still lists that unit for a minute after

@@ -80,7 +80,7 @@ class Metrics:
         """Count a round in which other voters were asked to confirm reads."""
         self._confirms[result] += 1
 
-    def relieved(self, how: str) -> None:
+    def count_wal_relief(self, how: str) -> None:
         """Count an action taken because a write-ahead log grew too long."""
         self._relieved[how] += 1
 
@@ -137,7 +137,7 @@ def state_of(status: Status) -> Iterator[Metric]:
         yield gauge("db_last_handover_seconds", "Duration of the last leadership handover.", durations, "result")
 
 
-def of_backups(times: BackupTimes) -> Iterator[Metric]:
+def backup_metrics(times: BackupTimes) -> Iterator[Metric]:
     """Yield the times of this machine's last backup and of the next scheduled one, each only if it is known."""
     if times.last is not None:
         help_text = "Time of this machine's last successful backup."

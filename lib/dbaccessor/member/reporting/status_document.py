@@ -98,8 +98,8 @@ def _assess_health(
 ) -> tuple[Health, str, str]:
     """Return the cluster's health, its problem, and the advice."""
     members = sorted(view.members, key=lambda m: natural_order.key(m.name))
-    noun = remedies.of(conf).noun
-    problems = view.ailing
+    noun = remedies.for_mode(conf).noun
+    problems = view.member_problems
     absent_members = [m for m in members if m.dqlite_id not in view.alive]
     rebooting_ids = [
         i
@@ -133,7 +133,7 @@ def _assess_health(
     if silent_ids := [controller_of(m.name) for m in absent_members if m.dqlite_id not in problems]:
         if not member_problems and all(_is_joining(m, view, conf) for m in absent_members):
             return "degraded", "", f"waiting for {remedies.named(conf, silent_ids)} to join"
-        problem, remedy = remedies.silence(conf, silent_ids, view.absences, rebooting=rebooting_ids)
+        problem, remedy = remedies.not_responding(conf, silent_ids, view.absences, rebooting=rebooting_ids)
         return "degraded", problem, "; ".join(filter(None, [remedy, *member_problems]))
     if member_problems:
         return "degraded", "", "; ".join(member_problems)
@@ -148,7 +148,7 @@ def _assess_health(
             return "degraded", problem, "see `hactl jobs`"
         if problem := view.running[member.dqlite_id].workers.provider_problem or "":
             return "degraded", f"{name(member)}: {problem}", PROVIDER_ADVICE
-    if join_advice := remedies.awaited(conf, {controller_of(m.name) for m in members}):
+    if join_advice := remedies.unjoined_members(conf, {controller_of(m.name) for m in members}):
         return "healthy", "", join_advice if len(members) > 2 else f"{NOT_HA}; {join_advice}"
     if len(members) <= 2:
         return "healthy", "", remedies.too_few_members(conf)
@@ -196,7 +196,7 @@ def _build_cluster_section(
     members = sorted(view.members, key=lambda m: natural_order.key(m.name))
     health, problem, advice = verdict
     leader = view.leader
-    problems = view.ailing
+    problems = view.member_problems
     alive_ids = view.alive
     addresses = book.addresses
     lags = dict(view.roles.lags)

@@ -297,7 +297,7 @@ class Member:
         deadline = loop.time() + _PORT_SECONDS
         while True:
             try:
-                await listener.try_out(self._settings.listen_address, local_only=self._settings.secret is None)
+                await listener.check_can_listen(self._settings.listen_address, local_only=self._settings.secret is None)
                 break
             except listener.CannotListen as error:
                 self._wait_reason = (

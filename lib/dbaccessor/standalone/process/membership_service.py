@@ -267,7 +267,7 @@ class _Service:
             nodes=frozenset(ids.values()),
             voters=frozenset(ids[member.dqlite_id] for member in view.members if member.role is Role.VOTER),
             answering=frozenset(ids[i] for i in ids.keys() & view.alive),
-            healthy=frozenset(ids[i] for i in ids.keys() & view.alive - view.ailing.keys()),
+            healthy=frozenset(ids[i] for i in ids.keys() & view.alive - view.member_problems.keys()),
             earlier=frozenset(i for i, a in view.last_answers.items() if a.changes is None and i in ids.values()),
             remembered=frozenset(known.controller_id for known in stored_members.known),
             departed=self._departed,

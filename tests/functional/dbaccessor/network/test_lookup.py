@@ -70,7 +70,7 @@ def in_clear_story(hosts, _):
                 dialing.open_socket(dialer, Caller(), "controller-a-1", "client")
         assert not select.select([server], [], [], 0)[0]
     with pytest.raises(errors.Refused, match=r"db resolves to 10\.99\.0\.2, .*`secret`"):
-        asyncio.run(listener.try_out("db:1", local_only=True))
+        asyncio.run(listener.check_can_listen("db:1", local_only=True))
 
     until(lambda: ips("there"))
     with pytest.raises(listener.UnusableName, match="which is not on this machine"):

@@ -32,7 +32,7 @@ CHANGES = (
     ),
     Change(
         "a barred process at a new address gets a raft connection",
-        "dbaccessor.member.proxy.admission:refusal",
+        "dbaccessor.member.proxy.admission:check_hello",
         "lambda hello, own, *more: original(hello, __import__('msgspec').structs.replace(own, barred=()), *more)",
         "tests/unit/dbaccessor/member/proxy/test_admission.py::test_each_refusal_has_a_keyword_and_a_matching_reason",
     ),

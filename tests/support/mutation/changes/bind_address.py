@@ -51,7 +51,7 @@ def changed(candidates):
     ),
     Change(
         "juju status goes on to show what is not true any more",
-        "dbaccessor.member.reporting.charm_hooks:CharmHooks.compare",
+        "dbaccessor.member.reporting.charm_hooks:CharmHooks.request_hook_if_outdated",
         "lambda self, present: None",
         "tests/unit/dbaccessor/member/reporting/test_charm_hooks.py::test_persistent_headline_is_shown_within_seconds",
     ),

@@ -44,7 +44,7 @@ CHANGES = (
     ),
     Change(
         "a node of another epoch is let in",
-        "dbaccessor.member.proxy.admission:refusal",
+        "dbaccessor.member.proxy.admission:check_hello",
         """
 def changed(hello, own, *rest):
     import msgspec

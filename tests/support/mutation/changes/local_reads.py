@@ -25,7 +25,7 @@ CHANGES = (
     ),
     Change(
         "a local read shows an entry before the leader's node knows that it is committed",
-        "dbaccessor.member.proxy.pump:Pump.is_taken",
+        "dbaccessor.member.proxy.pump:Pump.has_delivered_all",
         "lambda self: True",
         "tests/unit/dbaccessor/member/proxy/test_terms.py::test_an_acknowledgement_counts_only_once_the_node_has_read_it",
     ),

@@ -20,7 +20,7 @@ class Run:
     def __init__(self) -> None:
         self.fakes = Fakes("PEM")
         self.fakes.addresses.publish(["10.0.0.4:17070"], ["10.0.0.5:17070", "[fd00::5]:17070"])
-        self.hooks: Any = SimpleNamespace(clients=None, present_clients=None)
+        self.hooks: Any = SimpleNamespace(clients=None, current_clients_digest=None)
         self.details = DetailsForCharm(self.fakes.controller, self.fakes.addresses, self.hooks)
 
     def later(self) -> str | None:
@@ -33,7 +33,7 @@ class Run:
             await asyncio.gather(running, return_exceptions=True)
 
         jumping_loop.run(some_seconds())
-        return self.hooks.present_clients  # type: ignore[no-any-return]
+        return self.hooks.current_clients_digest  # type: ignore[no-any-return]
 
 
 def test_the_details_are_the_clients_addresses_and_the_authorities():

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from controller.controllerd import metrics
-from dbaccessor.member.reporting.metrics import of_backups
+from dbaccessor.member.reporting.metrics import backup_metrics
 from dbaccessor.state.backup_times import BackupTimes
 
 PAGE = Path(__file__).parents[4] / "docs" / "reference" / "metrics.md"
@@ -80,7 +80,7 @@ def test_known_backup_times_are_exported_and_documented():
     made = datetime.datetime(2026, 12, 21, 3, 30, tzinfo=datetime.UTC)
 
     def told(times: BackupTimes) -> dict[str, float]:
-        return {sample.name: sample.value for family in of_backups(times) for sample in family.samples}
+        return {sample.name: sample.value for family in backup_metrics(times) for sample in family.samples}
 
     assert told(BackupTimes()) == {}
     found = told(BackupTimes(made, made + datetime.timedelta(days=1)))

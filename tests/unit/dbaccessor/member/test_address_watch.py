@@ -38,7 +38,7 @@ class Scene:
         advertisement = Advertisement(dialer=self.dialer, proxy=self.proxy, raft_dialer=raft_dialer, credentials=folder)
         self.advertisement = advertisement
         self.news = PeerNews(advertisement=advertisement, dialer=self.dialer, on_member=lambda _: None, wake=None)
-        advertisement.become(Identity(controller_id="a", state="member", **OURS))
+        advertisement.set_identity(Identity(controller_id="a", state="member", **OURS))
         self.roster = Roster(folder / conf.FILE_NAME, KnownMembers(Store(folder)), advertisement, self.dialer)
         self.peers = PeerWatch(self.dialer, self.dialer.others, lambda: None)
         view = SimpleNamespace(members=())
@@ -60,8 +60,8 @@ class Scene:
         )
 
     async def look(self):
-        await self.peers.round()
-        await self.watch.round()
+        await self.peers.poll()
+        await self.watch.poll()
 
 
 @pytest.fixture
@@ -132,7 +132,7 @@ def test_a_member_is_not_followed_while_another_reaches_its_earlier_process(play
 def test_a_copy_that_calls_while_the_member_answers_is_barred(play):
     async def story(scene):
         scene.call("b", "copy", NEW)
-        await scene.watch.round()
+        await scene.watch.poll()
         assert scene.dialer.barred == (), "the last answer may be from before a restart"
 
         await scene.look()
@@ -143,18 +143,18 @@ def test_a_copy_that_calls_while_the_member_answers_is_barred(play):
 
 def test_a_member_that_restarts_while_a_process_is_being_barred_is_not_taken_for_a_copy(play):
     async def story(scene):
-        bar = scene.advertisement.bar
+        bar = scene.advertisement.ban_process
 
         async def bar_slowly(process):
             scene.says[B] = answer("b", "b2")
-            await scene.peers.round()
+            await scene.peers.poll()
             await bar(process)
 
         scene.says[C] = answer("c", "c2")
-        await scene.peers.round()
+        await scene.peers.poll()
         scene.call("b", "b2", B)
-        scene.advertisement.bar = bar_slowly
-        await scene.watch.round()
+        scene.advertisement.ban_process = bar_slowly
+        await scene.watch.poll()
 
         assert scene.dialer.barred == ("c1",)
 
@@ -178,7 +178,7 @@ def test_process_waits_while_its_member_runs_elsewhere_and_permanently_once_barr
         async def wait_after(**news):
             scene.says[B] = msgspec.structs.replace(plain, **news)
             await scene.look()
-            return scene.watch.second_process()
+            return scene.watch.check_duplicate_process()
 
         assert await wait_after(sightings=(Sighting("a", NEW, "another"),))
         assert await wait_after(sightings=(Sighting("a", A, "before the restart"),)) is None
@@ -195,7 +195,7 @@ def test_under_the_charm_nothing_is_followed_or_barred(play, tmp_path):
         await scene.look()
 
         assert (scene.roster.addresses["b"], scene.dialer.barred) == (B, ())
-        assert scene.watch.second_process() is None
+        assert scene.watch.check_duplicate_process() is None
 
     path = tmp_path / conf.FILE_NAME
     path.write_text(ownconf.render(msgspec.structs.replace(conf.parse(path.read_text()), application="controller")))
@@ -221,11 +221,11 @@ def test_a_member_without_data_joins_only_under_the_id_of_its_address(play, tmp_
         sightings = tuple(Sighting(*pair) for pair in seen.items())
         scene.says[B] = answer("b", "b1", leader="controller-b-7", leading=leads, sightings=sightings)
         new = Scene(tmp_path / "new", scene.says)
-        await new.peers.round()
-        assert new.watch.wrong_id() is new.watch.id_in_cluster() is None
-        new.advertisement.become(None)
+        await new.peers.poll()
+        assert new.watch.check_own_id() is new.watch.id_in_cluster() is None
+        new.advertisement.set_identity(None)
 
-        wait = new.watch.wrong_id()
+        wait = new.watch.check_own_id()
 
         assert (wait is not None, new.watch.id_in_cluster()) == (waits, takes)
         assert wait is None or f"laptop={A} in `members`" in wait.remedy
@@ -256,14 +256,14 @@ def test_a_member_that_is_listed_by_address_gets_its_id_unless_that_is_in_doubt(
 def test_a_process_is_barred_once_and_only_its_connections_end(play):
     async def story(scene):
         async def connect(process):
-            task = scene.proxy.thread.own(asyncio.Event().wait(), lambda: None)
+            task = scene.proxy.thread.start_connection_task(asyncio.Event().wait(), lambda: None)
             scene.proxy.admitted.add(task, Accepted(B, Hello(purpose="raft", process=process), None))
             return task
 
         connections = [await scene.proxy.thread.call(connect(process)) for process in ("b1", "copy")]
 
         for _ in range(2):
-            await scene.advertisement.bar("copy")
+            await scene.advertisement.ban_process("copy")
 
         assert scene.dialer.barred == ("copy",)
         assert [task.cancelling() for task in connections] == [0, 1]

@@ -31,8 +31,8 @@ def test_member_that_claims_to_lead_alone_is_ailing_and_ignored():
         cluster_view = ClusterView(ME, probe, answers)
         assert [m.name for m in cluster_view.members] == NAMES
         assert cluster_view.leader == NAMES[2]
-        assert list(cluster_view.ailing) == [101]
-        assert "is not following the leader" in cluster_view.ailing[101]
+        assert list(cluster_view.member_problems) == [101]
+        assert "is not following the leader" in cluster_view.member_problems[101]
 
 
 def test_voter_whose_raft_has_stopped_is_ailing():
@@ -40,21 +40,21 @@ def test_voter_whose_raft_has_stopped_is_ailing():
 
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": stopped, "2": answer(2, leader=2)})
 
-    assert list(cluster_view.ailing) == [101]
+    assert list(cluster_view.member_problems) == [101]
 
 
 def test_members_that_follow_one_leader_are_not_ailing():
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": answer(1, leader=2), "2": answer(2, leader=2)})
 
     assert cluster_view.leader == NAMES[2]
-    assert cluster_view.ailing == {}
+    assert cluster_view.member_problems == {}
 
 
 def test_answer_from_before_a_leader_change_is_not_ailing():
     probe, answers = Probe(NAMES[2], MEMBERS), {"1": answer(1, leader=1), "2": answer(2, leader=1)}
 
-    assert ClusterView(ME, probe, answers, outdated=frozenset("12")).ailing == {}
-    assert list(ClusterView(ME, probe, answers, outdated=frozenset("2")).ailing) == [101]
+    assert ClusterView(ME, probe, answers, outdated=frozenset("12")).member_problems == {}
+    assert list(ClusterView(ME, probe, answers, outdated=frozenset("2")).member_problems) == [101]
 
 
 def test_an_unsettled_member_is_not_relied_on_but_needs_no_restart():
@@ -62,8 +62,8 @@ def test_an_unsettled_member_is_not_relied_on_but_needs_no_restart():
 
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), answers, unsettled=frozenset("12"))
 
-    assert cluster_view.ailing.keys() == {101}
-    assert has_facts(cluster_view.ailing[101], "not heard", "leader")
+    assert cluster_view.member_problems.keys() == {101}
+    assert has_facts(cluster_view.member_problems[101], "not heard", "leader")
 
 
 def test_member_whose_restore_was_withdrawn_is_reported_as_running():
@@ -72,7 +72,7 @@ def test_member_whose_restore_was_withdrawn_is_reported_as_running():
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": withdrawn, "2": answer(2, leader=2)})
 
     assert 101 not in cluster_view.alive
-    assert has_facts(cluster_view.ailing[101], "running", "not using", "data")
+    assert has_facts(cluster_view.member_problems[101], "running", "not using", "data")
 
 
 def test_no_node_counts_as_alive_for_a_controller_without_an_identity():

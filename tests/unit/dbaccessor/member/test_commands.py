@@ -41,7 +41,7 @@ def commands(store: Store) -> Commands:
     cluster_view = SimpleNamespace(members=(SimpleNamespace(name="x", role=""),) * 2)
     monitor = SimpleNamespace(
         identity=ME,
-        become=lambda _: None,
+        set_identity=lambda _: None,
         publish=lambda: None,
         cluster_view=lambda: cluster_view,
         poll=lambda: asyncio.sleep(0, cluster_view),
@@ -150,7 +150,7 @@ def test_leadership_transfer_needs_a_quorum_without_this_node(
     made = commands(Store(tmp_path))
     members = tuple(Member(i, f"controller-{i - 1}-{i}", Role.VOTER) for i in (1, 2, 3))
     made.monitor.cluster_view = lambda: SimpleNamespace(
-        members=members, alive=frozenset(alive), ailing=ailing, leading=True
+        members=members, alive=frozenset(alive), member_problems=ailing, leading=True
     )
 
     assert asyncio.run(made.transfer_leadership()) == (heir or None)
@@ -201,7 +201,7 @@ def test_leave_on_a_full_disk_stays_left_and_saves_on_retry(tmp_path: Path, monk
     store = Store(tmp_path)
     store.save_identity(ME)
     made, stopped = commands(store), []
-    made.monitor.become = lambda identity: setattr(made.monitor, "identity", identity)
+    made.monitor.set_identity = lambda identity: setattr(made.monitor, "identity", identity)
     made.executor.stop_node = lambda: asyncio.sleep(0, stopped.append(True))
 
     with monkeypatch.context() as refusing:
@@ -315,5 +315,5 @@ def test_stop_waits_for_the_replacement_of_its_vote_until_the_deadline(
 
     jumping_loop.run(made.stop())
 
-    (handover,) = made.status_record.handed_over.call_args.args
+    (handover,) = made.status_record.record_handover.call_args.args
     assert (handover.result, handover.seconds) == (result, pytest.approx(seconds, abs=0.2))

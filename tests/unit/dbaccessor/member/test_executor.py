@@ -176,7 +176,7 @@ def stopped(executor: Executor, own: RefusedNode) -> Executor:
     executor.proxy = AsyncMock()
     executor.roster = Mock(conf=Mock(cluster_uuid="u"))
     executor.commit_barrier.require = AsyncMock()
-    executor.monitor.become = lambda identity: setattr(executor.monitor, "identity", identity)
+    executor.monitor.set_identity = lambda identity: setattr(executor.monitor, "identity", identity)
     executor.monitor.problems = Mock()
     executor.store.make_data_dir(ME.dqlite_id)
     executor.store.save_identity(ME)
@@ -311,5 +311,5 @@ def test_an_undecided_inquiry_is_shown_until_the_next_verdict_is_carried_out(sto
         asyncio.run(stopped.execute(actions.Inquire("asks")))
     asyncio.run(stopped.execute(actions.Inquire("asks")))
 
-    assert stopped.status_record.decided.call_args.args[0] == wait
+    assert stopped.status_record.record_decision.call_args.args[0] == wait
     assert stopped.store.identity().superseded == later

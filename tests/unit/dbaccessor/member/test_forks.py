@@ -50,7 +50,8 @@ others = [
     (folder / "data.log").open("w"),
 ]
 socket.setdefaulttimeout(5)
-with forks.withholding(lambda: forks.NodeResources((folder / "lock", folder / "data"), members[0].getsockname()[1])):
+resources = forks.NodeResources((folder / "lock", folder / "data"), members[0].getsockname()[1])
+with forks.release_in_children(lambda: resources):
     found = {"own": kept_by_a_child(own), "others": kept_by_a_child(others)}
 found["own, afterwards"] = kept_by_a_child(own)
 found["still blocking"] = all(os.get_blocking(thing.fileno()) for thing in own + others)

@@ -41,7 +41,7 @@ def heirs(alive: frozenset[int], times: int, ailing=(), retiring=()) -> set[int]
         return Connection()
 
     running = {i: SimpleNamespace(retiring=i in retiring) for i in alive}
-    view = SimpleNamespace(alive=alive, ailing=ailing, running=running)
+    view = SimpleNamespace(alive=alive, member_problems=ailing, running=running)
     for _ in range(times):
         asyncio.run(commands.hand_leadership_over(SimpleNamespace(dqlite_id=1), SimpleNamespace(connect=connect), view))
     return given

@@ -37,7 +37,7 @@ def test_requested_round_begins_right_after_the_current_one():
         watch = Watch()
         running = asyncio.create_task(watch.run())
         await asyncio.sleep(0)
-        anew = asyncio.create_task(watch.round())
+        anew = asyncio.create_task(watch.poll())
         await asyncio.sleep(0)
         assert watch.begun == 1, "the round under way may have its answers from before this call"
         loop = asyncio.get_running_loop()
@@ -128,7 +128,7 @@ def test_silent_peer_is_news_each_round_and_on_its_return(says: dict[str, Answer
 def test_answer_after_an_expired_one_is_news(says: dict[str, Answer | DialError]):
     async def play() -> bool:
         made = watch({"1": "10.0.0.1"})
-        await made.round()
+        await made.poll()
         made._records["1"].answered_at -= 60
         assert made.answers() == {}
         return await made._ask_all()
@@ -144,10 +144,10 @@ def test_on_news_is_called_as_soon_as_the_round_ends(says: dict[str, Answer | Di
         async with asyncio.timeout(5):
             await told.wait()
             told.clear()
-            await made.round()
+            await made.poll()
             assert not told.is_set(), "the answer is unchanged"
             says["10.0.0.1"] = said(generation=2)
-            await made.round()
+            await made.poll()
             assert told.is_set()
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)
@@ -160,7 +160,7 @@ def test_record_call_from_any_thread_resets_the_silence(says: dict[str, Answer |
         made = watch({"1": "10.0.0.1"})
         says["10.0.0.1"] = DialError("gone")
         for _ in range(3):
-            await made.round()
+            await made.poll()
         record = made._records["1"]
         record.silent_since = time.monotonic() - 60
         await asyncio.to_thread(made.record_call, Hello(purpose="identity", controller_id="1"))
@@ -178,11 +178,11 @@ def test_a_pause_of_this_process_does_not_count_as_silence_of_the_others(
         made = watch({"1": "10.0.0.1"})
         says["10.0.0.1"] = DialError("gone")
         for _ in range(4):
-            await made.round()
+            await made.poll()
         made._records["1"].silent_since = time.monotonic() - 30
         made._last_round -= paused_seconds
         for _ in range(3):
-            await made.round()
+            await made.poll()
         return made.peers("u")[0].silent_seconds
 
     silent = asyncio.run(play())
@@ -196,16 +196,16 @@ def test_absence_ends_on_return_and_only_a_hold_never_expires(says, monkeypatch,
     async def play() -> None:
         made = watch({"1": "10.0.0.1"})
         says["10.0.0.1"] = Answer(accepted=True, controller_id="1", running=True, retiring=True)
-        await made.round()
+        await made.poll()
         made.record_call(Hello(purpose="identity", controller_id="1", absence=absence))
-        await made.round()
+        await made.poll()
         assert made.absences() == {"1": absence}
 
         monkeypatch.setattr("dbaccessor.member.peer_watch._ABSENCE_SECONDS", 0.0)
         assert bool(made.absences()) == is_kept
 
         says["10.0.0.1"] = Answer(accepted=True, controller_id="1", running=True)
-        await made.round()
+        await made.poll()
         assert made.absences() == {}
 
     asyncio.run(play())

@@ -62,7 +62,7 @@ class Watched:
         self.records.cluster_view = lambda: SimpleNamespace(identity=ME, leader=self.leader)
         self.leader = "controller-0-1"
         monkeypatch.setattr(node_rows, "announce", self._announce)
-        self.records.remember = lambda *_: asyncio.sleep(0)  # type: ignore[method-assign,assignment]
+        self.records.save_members = lambda *_: asyncio.sleep(0)  # type: ignore[method-assign,assignment]
 
     async def _announce(self, *_: object) -> None:
         self.asked_at.append(asyncio.get_running_loop().time())
@@ -86,7 +86,7 @@ def test_too_old_schema_is_a_registry_wait_with_a_remedy(
 
     status_record = StatusRecord(tmp_path)
     problems = Problems(None, None, None, {}, watched.records.problem)
-    status_record.decided(actions.Serve("all is well"), problems, leader=True, running=True, announced=False)
+    status_record.record_decision(actions.Serve("all is well"), problems, leader=True, running=True, announced=False)
     (wait,) = status_record.section().waits
     assert wait.for_ == "registry"
     assert "refresh this member" in wait.reason
@@ -153,7 +153,7 @@ def test_remember_with_a_stale_view_keeps_dropped_members(tmp_path: Path, monkey
 
     monkeypatch.setattr(node_rows, "rows", rows)
     conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={})
-    asyncio.run(records.remember(me, cluster_view, conf))
+    asyncio.run(records.save_members(me, cluster_view, conf))
 
     assert records.roster.known.dropped == (left,)
     assert store.members().known == (left,)
@@ -173,7 +173,7 @@ def test_a_node_is_forgotten_when_its_controller_has_joined_with_another_one(
 
     monkeypatch.setattr(node_rows, "rows", rows)
     conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={})
-    asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
+    asyncio.run(records.save_members(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
 
     found = {k.name: k.address for k in Store(tmp_path).members().known}
     assert found == {ME.name: "", "controller-1-9": "10.0.0.11", "controller-2-3": "", "controller-3-4": ""}
@@ -189,7 +189,7 @@ def test_member_of_a_removed_unit_is_forgotten_once_its_removal_is_committed(tmp
     addresses = {i: f"10.0.0.1{i}" for i in "0123"}
     conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses=addresses, removed=tuple("1234"))
 
-    asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, members)), conf))
+    asyncio.run(records.save_members(ME, ClusterView(ME, Probe(ME.name, members)), conf))
 
     assert [member.controller_id for member in Store(tmp_path).members().known] == ["0", "2", "3", "4"]
 
@@ -202,7 +202,7 @@ def test_truncation_of_uncommitted_entries_is_not_a_missing_segment(tmp_path: Pa
     records.commit_index = lambda: 2
     monkeypatch.setattr(node_rows, "rows", lambda _: asyncio.sleep(0, ((), ())))
     view = ClusterView(ME, Probe(ME.name, (MemberFact(1, ME.name, "voter"),)))
-    asyncio.run(records.remember(ME, view, ControllerConf(controller_id="0", generation=5, db_bind_addresses={})))
+    asyncio.run(records.save_members(ME, view, ControllerConf(controller_id="0", generation=5, db_bind_addresses={})))
 
     uncommitted.unlink()
     assert store.missing_entries() is None
@@ -226,7 +226,7 @@ def test_remember_keeps_addresses_saved_during_its_query(tmp_path: Path, monkeyp
         return (), ()
 
     monkeypatch.setattr(node_rows, "rows", rows)
-    asyncio.run(records.remember(me, cluster_view, first))
+    asyncio.run(records.save_members(me, cluster_view, first))
 
     assert store.members().addresses == both
 
@@ -249,7 +249,7 @@ def test_only_the_leader_deletes_rows_of_departed_non_members(
     monkeypatch.setattr(node_rows, "delete", delete)
     records = records_of(Store(tmp_path), AddressBook())
     conf = ControllerConf(controller_id="0", generation=5, departed=("1", "2", "3"))
-    asyncio.run(records.remember(ME, ClusterView(ME, Probe(leader, members)), conf))
+    asyncio.run(records.save_members(ME, ClusterView(ME, Probe(leader, members)), conf))
 
     assert there.keys() == left
 
@@ -286,7 +286,7 @@ def test_member_missing_from_the_configuration_keeps_its_row_address(tmp_path: P
 
     monkeypatch.setattr(node_rows, "rows", rows)
     conf = ControllerConf(controller_id="0", generation=5, db_bind_addresses={"0": "10.0.0.10"})
-    asyncio.run(records.remember(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
+    asyncio.run(records.save_members(ME, ClusterView(ME, Probe(ME.name, facts)), conf))
 
     assert Store(tmp_path).members().addresses == {"0": "10.0.0.10", "1": "10.0.0.11"}
 
@@ -297,6 +297,6 @@ def test_a_node_that_lists_no_members_changes_no_record(tmp_path: Path, monkeypa
     before = Store(tmp_path).members()
     monkeypatch.setattr(node_rows, "rows", lambda _: asyncio.sleep(0, ((), ())))
 
-    asyncio.run(records.remember(ME, ClusterView(ME), ControllerConf(controller_id="0", generation=5)))
+    asyncio.run(records.save_members(ME, ClusterView(ME), ControllerConf(controller_id="0", generation=5)))
 
     assert Store(tmp_path).members() == before

@@ -46,7 +46,7 @@ def test_leader_changes_ignores_gaps_without_a_leader(tmp_path: Path):
 def test_last_handover_survives_a_restart(tmp_path: Path):
     status_record = StatusRecord(tmp_path)
     assert status_record.section().last_handover is None
-    status_record.handed_over(Handover("kept-vote", 0.25))
+    status_record.record_handover(Handover("kept-vote", 0.25))
 
     told = StatusRecord(tmp_path).section().last_handover
     assert (told.result, told.seconds) == ("kept-vote", 0.25)
@@ -62,7 +62,7 @@ def test_damaged_last_handover_file_is_ignored(tmp_path: Path, content: bytes):
 
 def test_last_handover_is_reported_even_if_it_cannot_be_saved(tmp_path: Path):
     status_record = StatusRecord(tmp_path / "not there")
-    status_record.handed_over(Handover("done", 0.1))
+    status_record.record_handover(Handover("done", 0.1))
 
     assert status_record.section().last_handover.result == "done"
 
@@ -85,7 +85,7 @@ def test_state_follows_from_the_decided_action(
     tmp_path: Path, action: actions.Action, leader: bool, announced: bool, state: str
 ):
     status_record = StatusRecord(tmp_path)
-    status_record.decided(action, QUIET, leader=leader, running=True, announced=announced)
+    status_record.record_decision(action, QUIET, leader=leader, running=True, announced=announced)
 
     assert status_record.state == state
 
@@ -100,7 +100,7 @@ def test_problems_are_listed_among_the_waits_in_order(tmp_path: Path):
         registry="its row is refused",
         restart="no address",
     )
-    status_record.decided(
+    status_record.record_decision(
         actions.Wait("address", "no address yet"), problems, leader=False, running=False, announced=False
     )
 
@@ -114,7 +114,7 @@ def test_unreachable_controller_reports_its_address_instead_of_lost_quorum(tmp_p
     listen = CannotListen("10.6.6.1", 17666, OSError(errno.EADDRNOTAVAIL, "…")) if unreachable else None
     wait = actions.Wait("leader", "no quorum: controller 1, 2 are not responding", "revive controller 1, 2")
 
-    status_record.decided(
+    status_record.record_decision(
         wait, Problems(listen, None, None, {}, unreachable=unreachable), leader=False, running=True, announced=True
     )
 

@@ -14,7 +14,7 @@ def test_member_without_a_cpu_timer_warns_and_continues(monkeypatch, caplog):
     monkeypatch.setattr(watchdog, "_timer", None)
 
     watchdog.enable()
-    watchdog.rest()
+    watchdog.suspend()
 
     assert "without a watchdog" in caplog.text
     libc.timer_settime.assert_not_called()

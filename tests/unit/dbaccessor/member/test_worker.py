@@ -119,7 +119,7 @@ def test_bootstrap_whose_last_sync_fails_still_starts_the_node(tmp_path: Path, m
         done.append(type(action))
 
     async def steps(worker: Worker) -> None:
-        worker.parts.peers.asked = lambda _: True  # type: ignore[method-assign]
+        worker.parts.peers.has_polled = lambda _: True  # type: ignore[method-assign]
         with monkeypatch.context() as refusing:
             refusing.setattr(Store, "save_identity", save_and_refuse)
             await worker._step_guarded()
@@ -199,7 +199,7 @@ def test_faulty_node_is_stopped_only_if_it_would_start_again(
 
     async def steps(worker: Worker) -> None:
         worker.parts.executor.execute = execute  # type: ignore[method-assign]
-        worker.parts.peers.asked = lambda _: True  # type: ignore[method-assign]
+        worker.parts.peers.has_polled = lambda _: True  # type: ignore[method-assign]
         worker.parts.node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
         worker.parts.node.raft._is_present = True
         worker.parts.status_record.set_state("serving", "")
@@ -229,7 +229,7 @@ def test_restart_node_stops_only_if_the_node_would_start_again(
     stops: list[str] = []
 
     async def steps(worker: Worker) -> None:
-        worker.parts.peers.asked = lambda _: True  # type: ignore[method-assign]
+        worker.parts.peers.has_polled = lambda _: True  # type: ignore[method-assign]
         worker.parts.node._node = NodeThatRuns(stops, worker)  # type: ignore[assignment]
         worker.parts.listening.problem = listen_problem
         worker._read_conf()
@@ -298,7 +298,7 @@ def test_second_process_of_a_member_stops_its_node_and_reports_why(tmp_path: Pat
 
     async def steps(worker: Worker) -> None:
         worker.parts.node._node = NodeThatRuns(stops, worker)
-        worker.parts.addresses.second_process = lambda: wait
+        worker.parts.addresses.check_duplicate_process = lambda: wait
         await worker._step()
 
         assert (len(stops), worker.state, worker.status().reason) == (1, "waiting", wait.reason)

@@ -110,4 +110,4 @@ def test_a_new_node_joins_only_the_cluster_of_most_listed_members():
 def test_a_node_that_finds_no_leader_names_the_member_of_another_cluster(view):
     action = decide(dataclasses.replace(view, peers=(silent("1"), silent("2")), foreign=frozenset("1")))
 
-    assert action == cluster_identity.beside_foreign("1")
+    assert action == cluster_identity.foreign_data_wait("1")

@@ -39,7 +39,7 @@ def degraded(**changes: Any) -> dict[str, Any]:
 
 def lines(state: str = "serving", **changes: Any) -> Headline:
     """Return the headline of controller 1."""
-    return headline.of(typed({"state": state, "cluster": cluster(), **changes}))
+    return headline.summarize(typed({"state": state, "cluster": cluster(), **changes}))
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from message_facts import has_facts
     ],
 )
 def test_obstacle(evidence, is_long_silent, facts):
-    obstacle = moves.obstacle("b", moves.Evidence(voters="bc", **evidence), is_long_silent=is_long_silent)
+    obstacle = moves.reason_not_to_follow("b", moves.Evidence(voters="bc", **evidence), is_long_silent=is_long_silent)
 
     if facts is None:
         assert obstacle is None

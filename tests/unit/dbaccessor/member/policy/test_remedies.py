@@ -63,9 +63,9 @@ def test_mode_specific_terms_appear_only_in_the_remedy_sets():
 def test_connect_gets_the_remedies_of_a_member(tmp_path):
     member_conf.write(settings.parse(tmp_path, "127.0.0.1", ()), tmp_path, found=True)
 
-    assert remedies.of(conf.parse((tmp_path / conf.FILE_NAME).read_text())) is remedies.STANDALONE
-    assert remedies.of(NAMED) is remedies.CHARM
-    assert remedies.of(msgspec.structs.replace(NAMED, application="")) is remedies.IN_PROCESS
+    assert remedies.for_mode(conf.parse((tmp_path / conf.FILE_NAME).read_text())) is remedies.STANDALONE
+    assert remedies.for_mode(NAMED) is remedies.CHARM
+    assert remedies.for_mode(msgspec.structs.replace(NAMED, application="")) is remedies.IN_PROCESS
 
 
 @pytest.mark.parametrize("remedy", dataclasses.astuple(remedies.STANDALONE))
@@ -84,13 +84,13 @@ def test_member_without_a_quorum_is_not_sent_to_a_command_that_needs_one():
     assert remedies.no_quorum(served, ["1", "2"], ["0", "1", "2"])[1].endswith(
         "dbaccessor rebuild, which can lose writes"
     )
-    assert "remove-member" in remedies.silence(served, ["1"])[1]
+    assert "remove-member" in remedies.not_responding(served, ["1"])[1]
 
 
 def test_several_members_that_have_not_joined_are_named_in_the_plural(tmp_path):
     member_conf.write(settings.parse(tmp_path, "db1", "db1,db2,db3"), tmp_path, found=True)
 
-    advice = remedies.awaited(conf.parse((tmp_path / conf.FILE_NAME).read_text()), ["db1"])
+    advice = remedies.unjoined_members(conf.parse((tmp_path / conf.FILE_NAME).read_text()), ["db1"])
 
     assert has_facts(advice, "members db2, db3", "not joined", "status")
 
@@ -98,7 +98,7 @@ def test_several_members_that_have_not_joined_are_named_in_the_plural(tmp_path):
 def test_a_silent_member_is_not_called_a_controller():
     served = msgspec.structs.replace(NAMED, application="", changes=conf.Changes())
 
-    problem, remedy = remedies.silence(served, ["1"])
+    problem, remedy = remedies.not_responding(served, ["1"])
 
     assert problem == "member 1 is not responding"
     assert remedy.startswith("revive member 1, or")

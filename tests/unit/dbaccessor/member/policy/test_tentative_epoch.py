@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from dbaccessor.member.policy.actions import PutAside, Supersede, Wait
-from dbaccessor.member.policy.tentative_epoch import Announce, Other, Withdraw, judge
+from dbaccessor.member.policy.tentative_epoch import Announce, RespondingMember, Withdraw, judge
 from dbaccessor.state.identity import Epoch, Tentative
 from samples.situations import ME
 
@@ -21,20 +21,20 @@ def restored(member="1", number=2, backup="monday", *, is_forced=False):
 
 
 def seen(identity):
-    return Other(identity.controller_id, identity.epoch, is_tentative=True, backup=identity.backup)
+    return RespondingMember(identity.controller_id, identity.epoch, is_tentative=True, backup=identity.backup)
 
 
 @pytest.mark.parametrize(
     ("other", "plain", "forced"),
     [
-        (Other("2", OLD), Announce, Announce),
-        (Other("2", OLD, has_leader=True), Withdraw, Announce),
-        (Other("2", OLD, has_leader=True, backup="monday"), Withdraw, Announce),
-        (Other("2", RIVAL), Withdraw, Withdraw),
-        (Other("2", RIVAL, has_leader=True, backup="monday"), PutAside, PutAside),
-        (Other("2", Epoch(3, "id-later"), has_leader=True), Supersede, Supersede),
-        (Other("2", Epoch(3, "foreign"), is_foreign=True, has_leader=True), Wait, Wait),
-        (Other("2", Epoch(3, "foreign"), is_foreign=True), Wait, Wait),
+        (RespondingMember("2", OLD), Announce, Announce),
+        (RespondingMember("2", OLD, has_leader=True), Withdraw, Announce),
+        (RespondingMember("2", OLD, has_leader=True, backup="monday"), Withdraw, Announce),
+        (RespondingMember("2", RIVAL), Withdraw, Withdraw),
+        (RespondingMember("2", RIVAL, has_leader=True, backup="monday"), PutAside, PutAside),
+        (RespondingMember("2", Epoch(3, "id-later"), has_leader=True), Supersede, Supersede),
+        (RespondingMember("2", Epoch(3, "foreign"), is_foreign=True, has_leader=True), Wait, Wait),
+        (RespondingMember("2", Epoch(3, "foreign"), is_foreign=True), Wait, Wait),
     ],
 )
 def test_verdict_when_another_epoch_is_already_announced(other, plain, forced):
@@ -62,10 +62,10 @@ def test_one_of_two_restored_members_yields_and_the_other_waits_for_it():
 @pytest.mark.parametrize(
     ("other", "verdict"),
     [
-        (Other("2", RIVAL, has_leader=True, backup="monday"), PutAside),
-        (Other("2", RIVAL, has_leader=True, backup="friday"), Withdraw),
-        (Other("2", OLD, has_leader=True, backup="monday"), Withdraw),
-        (Other("2", RIVAL, is_tentative=True, backup="monday"), Wait),
+        (RespondingMember("2", RIVAL, has_leader=True, backup="monday"), PutAside),
+        (RespondingMember("2", RIVAL, has_leader=True, backup="friday"), Withdraw),
+        (RespondingMember("2", OLD, has_leader=True, backup="monday"), Withdraw),
+        (RespondingMember("2", RIVAL, is_tentative=True, backup="monday"), Wait),
     ],
 )
 def test_a_member_that_was_restored_twice_joins_those_that_serve_the_same_restore(other, verdict):
@@ -75,8 +75,8 @@ def test_a_member_that_was_restored_twice_joins_those_that_serve_the_same_restor
 
 
 def test_an_import_on_every_member_names_the_member_that_serves():
-    waiting = Other("1", Epoch(1, "one"), is_foreign=True, is_tentative=True)
-    serving = Other("3", Epoch(1, "three"), is_foreign=True, has_leader=True)
+    waiting = RespondingMember("1", Epoch(1, "one"), is_foreign=True, is_tentative=True)
+    serving = RespondingMember("3", Epoch(1, "three"), is_foreign=True, has_leader=True)
 
     verdict = judge(restored("2", 1, ""), [waiting, serving], None)
 

@@ -38,13 +38,13 @@ def test_each_refusal_has_a_keyword_and_a_matching_reason(
     facts = msgspec.structs.replace(OWN, **own)
     caller = msgspec.structs.replace(HELLO, **hello)
 
-    refusal = admission.refusal(caller, facts)
+    refusal = admission.check_hello(caller, facts)
     assert refusal is not None and refusal.label == label
     assert sentence in refusal.reason
 
 
 def test_matching_hello_is_not_refused():
-    assert admission.refusal(HELLO, OWN) is None
+    assert admission.check_hello(HELLO, OWN) is None
 
 
 @pytest.mark.parametrize(
@@ -67,5 +67,5 @@ def test_departed_or_retired_peer_is_admitted_only_under_its_own_id(peer: Peer, 
     asks = Hello(purpose="client", cluster_uuid="u", epoch=EPOCH, controller_id=peer.controller_id, dqlite_id=claimed)
     departed = () if peer.retired else ("1",)
 
-    assert (admission.refusal(asks, facts, peer, departed) is None) is served
-    assert (admission.departure(asks, facts, peer, departed) is None) is served
+    assert (admission.check_hello(asks, facts, peer, departed) is None) is served
+    assert (admission.check_departed(asks, facts, peer, departed) is None) is served

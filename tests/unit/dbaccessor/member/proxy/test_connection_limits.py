@@ -114,7 +114,7 @@ def test_client_limit_does_not_keep_raft_out(start, monkeypatch, caplog, tls):
         os.close(await asyncio.to_thread(zero.raft_dialer.connect, one.name))
 
         writers[-1].transport.abort()
-        while len(one.proxy.admitted.guests) > 2:
+        while len(one.proxy.admitted.connections) > 2:
             await asyncio.sleep(0.01)
         writers.append((await zero.dialer.open_client(one.name))[1])
         for writer in writers:

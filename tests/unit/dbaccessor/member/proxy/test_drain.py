@@ -76,7 +76,9 @@ def test_a_cancelled_drain_lets_the_held_transactions_begin():
 
     async def play():
         loop = asyncio.get_running_loop()
-        thread = SimpleNamespace(loop=loop, call=loop.create_task, own=lambda work, _: loop.create_task(work))
+        thread = SimpleNamespace(
+            loop=loop, call=loop.create_task, start_connection_task=lambda work, _: loop.create_task(work)
+        )
         draining = drain.Drain(thread, lambda: [Client(math.inf), held], lambda: "controller-0-7")
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(drain.PATIENCE_SECONDS / 2), draining.drained():

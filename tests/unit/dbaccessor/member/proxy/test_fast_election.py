@@ -143,7 +143,7 @@ def told(node: Node, late: Answering, other: Answering) -> list[tuple[int, int]]
         dialer: Any = SimpleNamespace(timing=timing.for_latency(), ask=ask, address_of=controller_of)
         path = "\0" + local_node.bind_address(node.dqlite_id)[1:]
         async with await asyncio.start_unix_server(node.serve, path):
-            await FastElection(dialer).arrange(terms)
+            await FastElection(dialer).start_if_leader_lost(terms)
             await asyncio.gather(*(task for task in node.serving if task is not None))
 
     asyncio.run(run())
@@ -177,7 +177,7 @@ def test_silent_leader_triggers_a_fast_election_before_the_election_timeout():
         """The fast election has started."""
 
     class Watching(FastElection):
-        async def arrange(self, terms: Terms) -> None:
+        async def start_if_leader_lost(self, terms: Terms) -> None:
             assert fast_election.log_end(terms) == END
             raise Heard
 
@@ -205,7 +205,7 @@ def silence_until_succession(monkeypatch, heartbeats, paused_seconds=0.0, backed
         begun = loop.create_future()
 
         class Watching(FastElection):
-            async def arrange(self, terms):
+            async def start_if_leader_lost(self, terms):
                 begun.set_result(loop.time())
 
         terms = Terms(1)
@@ -282,11 +282,11 @@ def test_log_end_keeps_the_wire_name_of_earlier_versions():
 
 
 def test_fast_election_is_enabled_with_each_proven_libdqlite():
-    assert fast_election.of_proven_library(Any, native.load()) is not None
+    assert fast_election.create_if_supported(Any, native.load()) is not None
 
 
 def test_fast_election_is_disabled_and_logged_with_an_unproven_libdqlite(caplog: pytest.LogCaptureFixture):
-    assert fast_election.of_proven_library(Any, SimpleNamespace(proven=False, version="1.19.0")) is None
+    assert fast_election.create_if_supported(Any, SimpleNamespace(proven=False, version="1.19.0")) is None
     assert "libdqlite 1.19.0 is untested" in caplog.text
 
 
@@ -387,7 +387,7 @@ def stay_connected(node: Node, answers: list[Answering], monkeypatch: pytest.Mon
         async def next_tick(_seconds):
             if not answers:
                 listener.end()
-                await election.arrange(terms)
+                await election.start_if_leader_lost(terms)
                 raise EOFError
 
         monkeypatch.setattr(fast_election.ticks, "next_tick", next_tick)

@@ -24,16 +24,16 @@ async def holding(requests, answers):
         client, outer, inner, node = (stack.enter_context(end) for _ in range(2) for end in socket.socketpair())
         client.setblocking(False)
         node.setblocking(False)
-        owed = PendingResponses(loop.time)
-        pump = Pump(Stream(outer), inner, node=False, owed=owed, is_draining=lambda: True)
+        pending_responses = PendingResponses(loop.time)
+        pump = Pump(Stream(outer), inner, node=False, pending_responses=pending_responses, is_draining=lambda: True)
         running = asyncio.create_task(pump.run())
         async with asyncio.timeout(20):
             client.send(wire.HELLO + requests)
             await loop.sock_recv(node, 1000)
             for answer in answers:
-                pending = owed._count
+                pending = pending_responses._count
                 node.send(answer)
-                while owed._count == pending:
+                while pending_responses._count == pending:
                     await asyncio.sleep(0.001)
             assert pump.is_held
             yield pump, client, node

@@ -78,13 +78,13 @@ def test_try_out_refuses_a_name_only_if_all_its_addresses_are_taken(monkeypatch)
     with socket.create_server(("127.0.0.2", 0)) as taken:
         address = f"db.test:{taken.getsockname()[1]}"
         resolve_to(monkeypatch, error=lookup.Unresolved("not yet"))
-        asyncio.run(listener.try_out(address, local_only=True))
+        asyncio.run(listener.check_can_listen(address, local_only=True))
         resolve_to(monkeypatch, "127.0.0.2", "127.0.0.3", "127.0.0.4")
-        asyncio.run(listener.try_out(address, local_only=True))
+        asyncio.run(listener.check_can_listen(address, local_only=True))
 
         resolve_to(monkeypatch, "127.0.0.2")
         with pytest.raises(listener.CannotListen, match="in use"):
-            asyncio.run(listener.try_out(address, local_only=True))
+            asyncio.run(listener.check_can_listen(address, local_only=True))
 
 
 @pytest.mark.parametrize(("ip", "is_ipv6_only"), [("::", False), ("::1", True)])

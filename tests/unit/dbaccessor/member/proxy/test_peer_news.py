@@ -32,7 +32,7 @@ class Heard:
         self._loop = asyncio.get_running_loop()
         self.dialer, proxy, raft_dialer = transport.create(on_request=None, on_hello=None, on_answer=None)
         advertisement = Advertisement(dialer=self.dialer, proxy=proxy, raft_dialer=raft_dialer, credentials=tmp_path)
-        advertisement.become(ME)
+        advertisement.set_identity(ME)
         advertisement.use_configuration(CONF, {})
         self.news = PeerNews(
             advertisement=advertisement, dialer=self.dialer, on_member=self.members.append, wake=self._wake

@@ -63,7 +63,7 @@ def test_stop_ends_the_retries_and_go_on_resumes_them(dial_raft):
     made.stop()
     assert seconds_to_fail(made) < 1
 
-    made.go_on()
+    made.resume()
     threading.Timer(0.3, made.stop).start()
     assert 0.2 < seconds_to_fail(made) < 2.5  # It was under way.
 

@@ -74,13 +74,13 @@ def test_no_vote_request_passes_behind_an_unparsable_message(pair, caplog, monke
         monkeypatch.setattr(zero.raft_dialer, "_guard", lambda _stream, _repeats, data: data)
     longer_result = message(protocol.APPEND_ENTRIES_RESULT, words(3, 0, 7, 0, 0))
     near, far = connect(zero, one)
-    with near, far, far.makefile("rb") as arriving:
+    with near, far, far.makefile("rb") as filter_incoming:
         near.sendall(opening(8))
-        assert arriving.read(len(opening(8))) == opening(8)
+        assert filter_incoming.read(len(opening(8))) == opening(8)
 
         near.sendall(longer_result + request_vote(3, pre=False, candidate=8))
 
-        assert arriving.read(1) == b""
+        assert filter_incoming.read(1) == b""
     wait_for_log(caplog, "closing raft connections because it cannot parse")
     assert "a header of 40 bytes" in (zero if guarding == "sender" else one).terms.unparsed
 

@@ -16,7 +16,7 @@ from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.policy.headline import Headline, Line
 from dbaccessor.member.reporting import charm_hooks
-from dbaccessor.member.reporting.charm_hooks import CharmHooks, Shown
+from dbaccessor.member.reporting.charm_hooks import CharmHooks, DisplayedStatus
 from dbaccessor.state.store import Store
 from fakes import jumping_loop
 from samples import situations
@@ -37,26 +37,26 @@ def line(text: str) -> Line:
     return Line("active", text)
 
 
-def shown(controller: str, cluster: str = "3 voters") -> Shown:
-    return Shown(line(controller), line(cluster))
+def shown(controller: str, cluster: str = "3 voters") -> DisplayedStatus:
+    return DisplayedStatus(line(controller), line(cluster))
 
 
 def asked(
     clock: list[float],
     texts: Mapping[float, str],
     hook_seconds: float | None = 2.0,
-    shows: Callable[[str], Shown] = shown,
+    shows: Callable[[str], DisplayedStatus] = shown,
 ) -> list[float]:
     """Return when hooks are requested within a minute. `texts` maps times to headlines. With None, no hook runs."""
     news, moments = hooks(), list[float]()
     news.notify = lambda: moments.append(clock[0])
-    news.has_shown(shown(texts[0]))
+    news.record_displayed_status(shown(texts[0]))
     for step in range(1, 120):
         clock[0] = step / 2
         text = next(texts[since] for since in sorted(texts, reverse=True) if since <= clock[0])
         if hook_seconds is not None and moments and clock[0] == moments[-1] + hook_seconds:
-            news.has_shown(shows(text))
-        news.compare(Headline(line(text), line("3 voters")))
+            news.record_displayed_status(shows(text))
+        news.request_hook_if_outdated(Headline(line(text), line("3 voters")))
     return moments
 
 
@@ -81,7 +81,7 @@ def test_lost_hook_request_is_repeated(clock: list[float]):
 
 
 def test_only_the_unit_that_leads_the_application_shows_the_cluster(clock: list[float]):
-    follower = asked(clock, {0: "voter", 10: "leader"}, shows=lambda text: Shown(line(text)))
+    follower = asked(clock, {0: "voter", 10: "leader"}, shows=lambda text: DisplayedStatus(line(text)))
     outdated = asked(clock, {0: "voter", 10: "leader"}, shows=lambda text: shown(text, "2 voters"))
 
     assert follower == [11]
@@ -92,11 +92,11 @@ def test_a_hook_that_got_no_answer_is_followed_by_another_one(clock: list[float]
     """The hook has reported that controllerd does not answer. Its message waits until a frozen controllerd resumes."""
     news, moments = hooks(), list[float]()
     news.notify = lambda: moments.append(clock[0])
-    news.has_shown(shown("voter"))
-    news.has_shown(Shown())
+    news.record_displayed_status(shown("voter"))
+    news.record_displayed_status(DisplayedStatus())
 
     for clock[0] in (1.0, 1.5, 2.0):
-        news.compare(Headline(line("voter"), line("3 voters")))
+        news.request_hook_if_outdated(Headline(line("voter"), line("3 voters")))
 
     assert moments == [2.0]
 
@@ -106,19 +106,19 @@ def test_hook_is_requested_while_related_applications_are_outdated(clock: list[f
     news.notify = lambda: moments.append(clock[0])
     said = shown("voter")
     for clients, present in ((None, "new"), ("old", None), ("new", "new"), ("", "new"), ("old", "new")):
-        news.has_shown(Shown(said.controller, said.cluster, clients))
-        news.present_clients = present
+        news.record_displayed_status(DisplayedStatus(said.controller, said.cluster, clients))
+        news.current_clients_digest = present
         for _ in range(4):
             clock[0] += 0.5
-            news.compare(Headline(line("voter"), line("3 voters")))
+            news.request_hook_if_outdated(Headline(line("voter"), line("3 voters")))
 
     assert moments == [7.5, 8.5]
 
     for _ in range(60):  # Without a quorum, no hook can tell them anything.
         clock[0] += 0.5
         if clock[0] == moments[-1] + 2:
-            news.has_shown(Shown(said.controller, said.cluster, ""))
-        news.compare(Headline(line("voter"), line("3 voters")))
+            news.record_displayed_status(DisplayedStatus(said.controller, said.cluster, ""))
+        news.request_hook_if_outdated(Headline(line("voter"), line("3 voters")))
     assert moments == [7.5, 8.5, 10.5, 25.5]
 
 
@@ -158,7 +158,7 @@ def test_hooks_are_requested_with_backoff_while_a_member_is_silent(
     cluster_view: Any = SimpleNamespace(leader=leader, answers=dict.fromkeys(answer), members=())
 
     for now[0] in range(240):
-        news.ask_for_a_newer_map(conf, cluster_view)
+        news.request_newer_conf(conf, cluster_view)
 
     assert told == asked
 
@@ -172,7 +172,7 @@ def test_lost_leader_brings_the_next_hook_request_forward(monkeypatch: pytest.Mo
 
     for now[0] in range(1000):
         cluster_view: Any = SimpleNamespace(leader="controller-0-7" if now[0] < 500 else "", answers={}, members=())
-        news.ask_for_a_newer_map(conf, cluster_view)
+        news.request_newer_conf(conf, cluster_view)
 
     assert [moment for moment in told if moment >= 500][:2] == [508, 516]
 
@@ -186,7 +186,7 @@ def test_silent_member_that_the_configuration_omits_causes_a_hook_request(monkey
     members = (Member(7, "controller-0-7", Role.VOTER), Member(8, "controller-3-8", Role.SPARE))
 
     for now[0] in range(5):
-        news.ask_for_a_newer_map(conf, SimpleNamespace(leader="controller-0-7", answers={}, members=members))
+        news.request_newer_conf(conf, SimpleNamespace(leader="controller-0-7", answers={}, members=members))
 
     assert requested_at == [3]
 
