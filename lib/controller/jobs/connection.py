@@ -103,7 +103,7 @@ class JobSession:
         self.transaction.is_open = self.transaction.is_sent = False
         self._channel.close()
 
-    def spoil(self) -> None:
+    def abort_transaction(self) -> None:
         self._channel.close()
 
     def _end(self, step: Step) -> None:

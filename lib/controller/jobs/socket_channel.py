@@ -35,7 +35,7 @@ class SocketChannel:
             response, rows = self._exchange(request)
         except (OSError, ValueError) as error:
             self.close()
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             message = f"the connection to controllerd was closed: {error}"
             if step in ("alone", "commit"):  # These steps commit, and controllerd may already have done so.
                 raise errors.Indefinite(message) from error

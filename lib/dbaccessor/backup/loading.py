@@ -83,7 +83,7 @@ class _Target:
     async def apply(self, step: Step, count: int | None) -> None:
         """Commit `step`, which follows `count` earlier steps, exactly once. If `count` is None, it may be repeated."""
         deadline = asyncio.get_running_loop().time() + _STEP_SECONDS
-        await retry.Retries(deadline, after=_RETRYABLE).run(self._attempt, step, count, deadline)
+        await retry.Retries(deadline, retry_on=_RETRYABLE).run(self._attempt, step, count, deadline)
 
     async def _attempt(self, step: Step, count: int | None, deadline: float) -> None:
         try:

@@ -274,13 +274,15 @@ class Connector:
         return await self._connect(name, deadline, is_extra=False)
 
     async def _connect(self, name: str, deadline: float, *, is_extra: bool) -> Connection:
-        dialled_as, limit_seconds = self._dialer.caller, min(retry.left(deadline), 1.0)
+        caller_identity, limit_seconds = self._dialer.caller, min(retry.left(deadline), 1.0)
         token = interrupts.new_token()
         # For an application, the leader checks whether it has room for an extra connection only at the first Hello.
         reuse = None if is_extra else self._conversation_with(name)
         async with retry.in_time(deadline, f"{name} could not be reached in time"):
             reader, writer = await self._dialer.open_client(name, token, is_extra, reuse)
-        return Connection(reader, writer, deadline_seconds=limit_seconds, name=name, dialled_as=dialled_as, token=token)
+        return Connection(
+            reader, writer, deadline_seconds=limit_seconds, name=name, caller_identity=caller_identity, token=token
+        )
 
     async def to_terms(self, name: str, *, deadline: float) -> LocalTerms | RemoteTerms:
         """Return a connection for requesting the Raft terms of node `name`. Raises DialError or NotReady."""

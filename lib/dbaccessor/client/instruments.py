@@ -75,7 +75,7 @@ class Namespace:
         }
 
 
-class Request:
+class RequestMetrics:
     """Measures one request. Call `attempt` at the start of each attempt, and `answered` when a leader has responded.
 
     If the request times out while `connector` knows of stalled commits, the stall is added to its error.
@@ -87,7 +87,7 @@ class Request:
         self._attempts = 0
         self._started = 0.0
 
-    def __enter__(self) -> Request:
+    def __enter__(self) -> RequestMetrics:
         self._started = time.perf_counter()
         self._namespace.active += 1
         return self

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor.state import hint_socket
-from dbaccessor.state.hint_socket import Hint, Question, WhoLeads
+from dbaccessor.state.hint_socket import Hint, LeaderQuery, Question
 
 # A member that takes longer than this to respond is *late*, and may be frozen. A shorter limit would send all programs
 # on a busy machine to the other members, and a frozen leader is not replaced much sooner anyway.
@@ -69,7 +69,7 @@ class OwnMember:
             self._knew_leader = task.cancelled() or task.result() is not None
 
         self._leader_asked_at = time.monotonic()
-        self._leader_question = self._send(WhoLeads())
+        self._leader_question = self._send(LeaderQuery())
         self._leader_question.add_done_callback(record)
         return self._leader_question
 

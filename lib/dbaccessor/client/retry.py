@@ -49,18 +49,18 @@ def pauses() -> Iterator[float]:
 class Retries:
     """The retry loop for one call, with its deadline and backoff. A blocking driver overrides `has_time` and `pause`.
 
-    `after` lists the errors that are retried. No further attempt starts once `given_up()` is true.
+    `retry_on` lists the errors that are retried. No further attempt starts once `given_up()` is true.
     """
 
     def __init__(
         self,
         deadline: float,
         given_up: Callable[[], bool] = lambda: False,
-        after: tuple[type[errors.DbAccessorError], ...] = (errors.NotReady, errors.NotLeader),
+        retry_on: tuple[type[errors.DbAccessorError], ...] = (errors.NotReady, errors.NotLeader),
     ) -> None:
         self.deadline = deadline
         self._given_up = given_up
-        self._after = after
+        self._after = retry_on
         self._pauses: Iterator[float] | None = None  # None until an attempt has failed.
         self._is_exhausted = False
 

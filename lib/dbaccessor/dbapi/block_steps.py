@@ -54,10 +54,10 @@ def as_savepoint(connection: _C) -> Generator[_C]:
                 connection._run("RELEASE block", ())
                 is_released = True
             except exceptions.Unavailable as error:  # The whole transaction is rolled back.
-                interruptions.pass_on(error)
+                interruptions.reraise_if_from_signal(error)
             raise
         connection._run("RELEASE block", ())
         is_released = True
     finally:
         if not is_released and not connection.is_inherited:
-            connection._transactions.spoil()  # Otherwise a part of the block could be committed.
+            connection._transactions.abort_transaction()  # Otherwise a part of the block could be committed.

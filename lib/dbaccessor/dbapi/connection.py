@@ -273,7 +273,7 @@ class Connection(Extensions):
     @exclusive
     def _query(self, sql: str, *values: str) -> Rows:
         """Run an internal query, which bypasses the program's trace callback and factories."""
-        return self._transactions.query_aside(sql, *values)
+        return self._transactions.query_without_snapshot(sql, *values)
 
     @exclusive
     def _is_absent_from_schema(self, name: str) -> bool:

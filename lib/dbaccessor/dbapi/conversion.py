@@ -33,7 +33,7 @@ def bind(statement: Statement, given: Parameters) -> tuple[Value, ...]:
             try:
                 adapted[name[1:]] = given[name[1:]]
             except KeyError as error:  # `Statement.bind` names the missing value.
-                interruptions.pass_on(error)
+                interruptions.reraise_if_from_signal(error)
         return statement.bind({name: _adapt(value) for name, value in adapted.items()})
     if not hasattr(given, "__getitem__"):
         raise ProgrammingError("parameters are of unsupported type")

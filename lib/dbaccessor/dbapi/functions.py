@@ -55,9 +55,9 @@ class Functions:
         """Record a `regexp` definition. Until `sample_regexp` runs, the member's is assumed to be equivalent."""
         self.unsampled_regexp = definition
         self.regexp.search = None
-        self.regexp.prefers_own = definition is not None and not regexp.is_of_framework(definition.function)
+        self.regexp.prefers_python_function = definition is not None and not regexp.is_of_framework(definition.function)
         self.define("create_function", "regexp", None, 2)
-        if definition is not None and self.regexp.prefers_own and self._local is not None:
+        if definition is not None and self.regexp.prefers_python_function and self._local is not None:
             # The member's is deterministic, so an index may use it. SQLite would then reject any other kind.
             self.define("create_function", "regexp", regexp.tolerant(definition), 2, deterministic=True)
             self.names.discard(regexp.REGEXP)
@@ -69,12 +69,12 @@ class Functions:
         self.regexp.search = definition.sample()
         if self.regexp.search is None:
             self.define("create_function", "regexp", definition.function, 2, deterministic=definition.deterministic)
-            self.regexp.prefers_own = False
+            self.regexp.prefers_python_function = False
         self.unsampled_regexp = None
 
     def tries_own_regexp(self, statement: Statement) -> bool:
         """Return whether a REGEXP in this statement goes to `run_with_own_regexp` first."""
-        return self.regexp.prefers_own and statement.kind is Kind.READ and self._local is not None
+        return self.regexp.prefers_python_function and statement.kind is Kind.READ and self._local is not None
 
     def run_with_own_regexp(
         self, statement: Statement, values: tuple[Value, ...], substitute: Statement
@@ -88,7 +88,7 @@ class Functions:
             return None  # The leader will either run the query or report the same error.
         return None if isinstance(outcome, str) else outcome
 
-    def callee(self, statement: Statement) -> str | None:
+    def check_python_call(self, statement: Statement) -> str | None:
         """Return the name of a definition that the statement uses. Rejects one that no local read could run."""
         name = rewriting.called(statement.sql, self.names)
         if name == "regexp" and (statement.kind is not Kind.READ or self._local is None):
@@ -105,7 +105,7 @@ class Functions:
         return name
 
     def run(self, callee: str, statement: Statement, values: tuple[Value, ...]) -> Result:
-        """Run a query for which `callee` has returned this name."""
+        """Run a query for which `check_python_call` has returned this name."""
         outcome = self._run_here(statement, values)
         if isinstance(outcome, str):
             raise _not_local(callee, outcome)

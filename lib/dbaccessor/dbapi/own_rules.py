@@ -63,7 +63,7 @@ class OwnRules(Rules):
 
     def after_statement(self) -> None:
         if self._unexpected is not None and self._has_only_ddl():
-            self.transactions.count_names_as_committed()
+            self.transactions.protect_shadowed_tables()
 
     def before_rollback(self) -> None:
         unexpected = self._unexpected

@@ -94,7 +94,7 @@ class Preparer:
         if len(statement.parameters) > self.limits.values[sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER]:
             raise exceptions.OperationalError("too many SQL variables")
         if self._functions.names:
-            self._functions.callee(statement)
+            self._functions.check_python_call(statement)
         if self.check_write is not None and statement.kind is Kind.WRITE:
             self.check_write(statement)
         return statement

@@ -53,7 +53,7 @@ class Regexp(rewriting.Rewrite):
     def __init__(self) -> None:
         self.search: Search | None = None
         """None unless sampling has shown that the member's `regexp` can replace the program's."""
-        self.prefers_own = False
+        self.prefers_python_function = False
         """Whether a query calls the program's function where it can, and otherwise the member's."""
 
     def applies_to(self, sql: str) -> bool:
@@ -83,7 +83,7 @@ def tolerant(definition: Definition) -> Function:
         try:
             return function(pattern, value)
         except Exception as error:
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             has_null = pattern is None or value is None
             if not (has_null or isinstance(value, int | float)) or (search := definition.sample()) is None:
                 raise

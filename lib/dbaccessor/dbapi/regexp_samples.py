@@ -100,6 +100,6 @@ def _sample_result(function: Function, pattern: str | None, value: object) -> ob
     try:
         result = function(pattern, value)
     except Exception as error:  # noqa: BLE001 - The function is the program's.
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         return Exception
     return result if isinstance(result, int | float | str | bytes | None) else Exception

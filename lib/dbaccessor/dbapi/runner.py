@@ -47,7 +47,7 @@ class Runner:
         """The rows that `executemany` has taken from an iterator. Any other call must send these first."""
         self._rules = rules
         self._transactions = rules.transactions
-        self._time_zone = time_zones.LeaderTimeZone(rules.transactions.query_aside)
+        self._time_zone = time_zones.LeaderTimeZone(rules.transactions.query_without_snapshot)
         self._wants_types = bool(detect_types & sqlite3.PARSE_DECLTYPES)
 
     def run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
@@ -68,9 +68,9 @@ class Runner:
             statement = statement.with_own_rowid
         if self._wants_types:
             statement = statement.with_types
-        if self.functions.names and (callee := self.functions.callee(statement)):
+        if self.functions.names and (callee := self.functions.check_python_call(statement)):
             result = self.functions.run(callee, statement, values)
-        elif self.functions.regexp.prefers_own and rewriting.called(sql, {regexp.REGEXP}):
+        elif self.functions.regexp.prefers_python_function and rewriting.called(sql, {regexp.REGEXP}):
             result, edits = self._run_with_regexp(sql, (statement, edits), values)
         else:
             result = self._run_without_python(statement, values)
@@ -87,7 +87,7 @@ class Runner:
         statement, edits = self.preparer.read(sql)
         if statement.kind is not Kind.WRITE:
             raise self._refuse_many(statement)
-        if self.functions.regexp.prefers_own and rewriting.called(sql, {regexp.REGEXP}):
+        if self.functions.regexp.prefers_python_function and rewriting.called(sql, {regexp.REGEXP}):
             regexp.warn_of_stand_in()
         plan = self._rules.plan_many()
         is_traced = self._rules.trace.callback is not None
@@ -99,7 +99,7 @@ class Runner:
             return self._run_batches(statement, many, caller, reads_ahead=reads_ahead)
 
     def _run_without_python(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        if statement.calls_date_function and self._time_zone.would_falsify(statement, values):
+        if statement.calls_date_function and self._time_zone.would_differ_on_leader(statement, values):
             return time_zones.run_in_own_zone(statement, values, None if self._transactions.is_open else self.local)
         return self._transactions.run(statement, values)
 
@@ -118,7 +118,7 @@ class Runner:
                 substitute, edits = self.preparer.read(sql)
             except exceptions.NotSupportedError:
                 return self.functions.run("regexp", statement, values), edits
-            if not self.functions.regexp.prefers_own:  # The samples have just shown a difference.
+            if not self.functions.regexp.prefers_python_function:  # The samples have just shown a difference.
                 return self.functions.run("regexp", statement, values), edits
             substitute = substitute.with_types if self._wants_types else substitute
             if (result := self.functions.run_with_own_regexp(statement, values, substitute)) is not None:
@@ -154,7 +154,7 @@ class Runner:
     def _values_for_row(self, statement: Statement, parameters: Parameters) -> tuple[Value, ...]:
         values = self._bind(statement, parameters)
         self._rules.begin_for(statement)
-        if statement.calls_date_function and self._time_zone.would_falsify(statement, values):
+        if statement.calls_date_function and self._time_zone.would_differ_on_leader(statement, values):
             raise exceptions.NotSupportedError(time_zones.MISMATCH)
         return values
 

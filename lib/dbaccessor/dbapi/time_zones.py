@@ -40,7 +40,7 @@ class LeaderTimeZone:
         self._offsets: dict[int, int] = {}
         self._read_at = -math.inf
 
-    def would_falsify(self, statement: Statement, values: Sequence[Value]) -> bool:
+    def would_differ_on_leader(self, statement: Statement, values: Sequence[Value]) -> bool:
         """Return whether the leader would compute a different time. Raises the errors of a query."""
         if not _uses_time_zone(statement, values):
             return False

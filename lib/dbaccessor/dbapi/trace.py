@@ -18,4 +18,4 @@ class Trace:
             try:
                 self.callback(sql)
             except Exception as error:  # noqa: BLE001  # As in sqlite3, the callback's own errors are ignored.
-                interruptions.pass_on(error)
+                interruptions.reraise_if_from_signal(error)

@@ -47,7 +47,7 @@ class Session(Protocol):
     def commit(self) -> None: ...
     def roll_back(self) -> None: ...
     def abandon(self) -> None: ...
-    def spoil(self) -> None: ...
+    def abort_transaction(self) -> None: ...
 
 
 @runtime_checkable
@@ -124,7 +124,7 @@ class Transactions:
         return self.is_open and self._record.has_inserted
 
     def read_counters(self) -> dict[str, int | None]:
-        return self.counters.read(self.query_aside)
+        return self.counters.read(self.query_without_snapshot)
 
     def begin(self, *, keeps_commit_error: bool = False) -> None:
         """Begin a transaction, without a request. Raises Refused if one is open."""
@@ -150,7 +150,7 @@ class Transactions:
         """
         self._session.transaction.expect_write(is_expected and not self.settings.values["query_only"])
 
-    def count_names_as_committed(self) -> None:
+    def protect_shadowed_tables(self) -> None:
         """Protect the tables that are hidden now, even if the transaction is rolled back (`temporary_names`)."""
         self._record.committed_names = self._record.hidden_names
 
@@ -193,9 +193,9 @@ class Transactions:
         self._session.abandon()
         self.accept_failed_commit()
 
-    def spoil(self) -> None:
+    def abort_transaction(self) -> None:
         """Roll back what the transaction has done, and let its later statements and its commit fail."""
-        self._session.spoil()
+        self._session.abort_transaction()
 
     def accept_failed_commit(self) -> None:
         """Record that the program has moved on from a failed commit, so that its next commit applies to later work."""
@@ -255,7 +255,7 @@ class Transactions:
     def query(self, sql: str, *values: Value) -> Rows:
         return self.run(statements.read(sql), values).returned
 
-    def query_aside(self, sql: str, *values: Value) -> Rows:
+    def query_without_snapshot(self, sql: str, *values: Value) -> Rows:
         """Run a query that names none of the program's tables. It takes no snapshot, which could fail a later write."""
         return self.run(dataclasses.replace(statements.read(sql), uses_schema=False), values).returned
 
@@ -337,7 +337,7 @@ class Transactions:
         except errors.DbAccessorError:
             raise
         except BaseException:
-            self._session.spoil()  # It is no longer known which RELEASE must commit.
+            self._session.abort_transaction()  # It is no longer known which RELEASE must commit.
             raise
         return result
 

@@ -56,7 +56,7 @@ def load(framework: str) -> None:
     try:
         importlib.import_module(_MODULES[framework]).define(FUNCTIONS)
     except Exception as error:  # noqa: BLE001  # Queries without these functions still work.
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         log.error("the member cannot load the SQL functions for %s: %r; reinstall dbaccessor", framework, error)
     else:
         _loaded.add(framework)

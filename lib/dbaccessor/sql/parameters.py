@@ -73,7 +73,7 @@ def _look_up(params: Mapping[str, Argument], name: str | None) -> Argument:
     try:
         return params[name[1:]]
     except KeyError as error:
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         raise errors.Refused(f"no value was supplied for parameter {name}") from None
 
 

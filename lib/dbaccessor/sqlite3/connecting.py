@@ -72,7 +72,7 @@ class Connection(stand_in.Connection, metaclass=_AcceptsStandardType):
             autocommit=autocommit,
         )
         self._runner.preparer.check_write = functools.partial(
-            target.local.check_write, query=self._transactions.query_aside
+            target.local.check_write, query=self._transactions.query_without_snapshot
         )
         name = files.parse(database)
         if name.is_read_only:

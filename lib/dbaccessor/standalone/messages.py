@@ -14,7 +14,7 @@ from dbaccessor.state import socket_codec
 from dbaccessor.status import Status, without_node_ids
 
 # What the member does if no other client is left. `yield` transfers leadership and then behaves like `linger`.
-Afterwards = Literal["stop", "linger", "yield"]
+ShutdownPolicy = Literal["stop", "linger", "yield"]
 
 
 class Hello(msgspec.Struct, frozen=True, tag=True):
@@ -35,7 +35,7 @@ class Goodbye(msgspec.Struct, frozen=True, tag=True):
     The member closes the connection when it has done what `afterwards` says. The sender need not be a client.
     """
 
-    afterwards: Afterwards
+    afterwards: ShutdownPolicy
 
 
 class Replace(msgspec.Struct, frozen=True, tag=True):

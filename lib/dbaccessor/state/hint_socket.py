@@ -22,7 +22,7 @@ FILE_NAME: Final = "hints.socket"
 _RECEIVE_BYTES: Final = 4096
 
 
-class WhoLeads(msgspec.Struct, frozen=True, tag=True):
+class LeaderQuery(msgspec.Struct, frozen=True, tag="WhoLeads"):  # Released programs send this tag.
     """Asks for a member that has confirmed, after this question was sent, that it is the leader."""
 
 
@@ -39,13 +39,13 @@ class LeaderHasBuild(msgspec.Struct, frozen=True, tag=True):
     row: tuple[str | int, ...]
 
 
-Question = WhoLeads | HasDatabase | LeaderHasBuild
+Question = LeaderQuery | HasDatabase | LeaderHasBuild
 
 
 class Hint(msgspec.Struct, frozen=True):
     """A positive answer to a question, valid for this epoch of this cluster.
 
-    The answer to `WhoLeads` also includes the leader's raft name, the address of each responsive member by id, and
+    The answer to `LeaderQuery` also includes the leader's raft name, the address of each responsive member by id, and
     any stall of the leader's commits.
     """
 

@@ -28,7 +28,7 @@ def is_from_handler(error: BaseException) -> bool:
     return False
 
 
-def pass_on(error: BaseException) -> None:
+def reraise_if_from_signal(error: BaseException) -> None:
     """Re-raise `error` if a signal handler raised it. Call this first in any `except` clause for a built-in class."""
     if is_from_handler(error):
         raise error

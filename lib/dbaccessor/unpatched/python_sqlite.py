@@ -119,7 +119,7 @@ class _Callbacks:
         try:
             result = method(*arguments)
         except sqlite3.Error as error:
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             self._raise_cause()
             if str(error).startswith("user-defined"):
                 # sqlite3 has discarded the exception. The query must at least fail, instead of being retried on the

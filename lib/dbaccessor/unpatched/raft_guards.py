@@ -1,4 +1,6 @@
-"""Connects the raft guards to a member's proxy, and implements two small ones.
+"""Filters a member's raft messages to work around the election and replication bugs of an unpatched libdqlite.
+
+`raft_aliases` and `old_entries` describe their own bugs. The following two are handled here.
 
 A leader may only change the membership after committing an entry of its own term, which libdqlite does not check.
 `member.leader.change_gate` waits for that commit, but the node could lose leadership and win another term before it
@@ -47,11 +49,11 @@ class RaftGuards(Guards):
     _: KW_ONLY
     is_proven: bool
 
-    def for_arriving(self, following: Following) -> Callable[[Pieces], memoryview]:
+    def incoming_filter(self, following: Following) -> Callable[[Pieces], memoryview]:
         old_entries = OldEntries(self.data_dir, lambda: following.offered > 0)
         return lambda pieces: old_entries.without(raft_aliases.rewrite(pieces))
 
-    def leaving(self, pieces: Pieces) -> memoryview:
+    def filter_outgoing(self, pieces: Pieces) -> memoryview:
         if any(message is not None and message.kind == REQUEST_VOTE for _, message in pieces) and self.is_changing():
             raise ConnectionAbortedError("the node must not win an election during its membership change")
         # The voter's proxy sets the aliases too, unless it runs a version before 0.3.0.
@@ -60,9 +62,11 @@ class RaftGuards(Guards):
     def new_indexes(self, read_commit: Callable[[], int | None]) -> Indexes:
         return CommitBounds(self.is_changing, is_proven=self.is_proven)
 
-    async def watch(self, asked: Callable[[], tuple[int, int] | None], timing: Callable[[], Timing]) -> None:
+    async def watch(
+        self, newest_vote_request: Callable[[], tuple[int, int] | None], timing: Callable[[], Timing]
+    ) -> None:
         while True:
             await asyncio.sleep(2 * timing().election_seconds)
-            if (vote_request := asked()) is not None:
+            if (vote_request := newest_vote_request()) is not None:
                 with closing(LocalNode(vote_request[0])) as node:
                     await new_term.enter(vote_request[1], node, timing())

@@ -134,7 +134,7 @@ class FakeNode:
         self._serving.add(task)
         reader, writer = await asyncio.open_unix_connection(sock=near)
         self.connections.append(
-            Connection(reader, writer, deadline_seconds=deadline_seconds, name=self.name, dialled_as=self.identity)
+            Connection(reader, writer, deadline_seconds=deadline_seconds, name=self.name, caller_identity=self.identity)
         )
         return self.connections[-1]
 

@@ -57,12 +57,12 @@ class SqliteNode:
 
 class SqliteConnection:
     name = NAME
-    dialled_as = None
+    caller_identity = None
     anchor = None
     anchored_at = 0.0
     expires_at = float("inf")
     on_slow = None  # No response is ever slow.
-    waiting = is_late = False
+    waiting = has_timed_out = False
     interruptible = False
 
     def __init__(self, node: SqliteNode) -> None:

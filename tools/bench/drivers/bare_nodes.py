@@ -18,7 +18,7 @@ import cffi
 
 from bench.cluster import ROOT, BenchError
 from dbaccessor import errors, timing
-from dbaccessor.client.sync.connection import SyncConnection, finish
+from dbaccessor.client.sync.connection import SyncConnection, run_blocking
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType, Role
@@ -52,11 +52,13 @@ def running(folder: Path) -> Iterator[SyncConnection]:
         link = stack.enter_context(contextlib.closing(SyncConnection(stream, hosts[1], None, lambda: hosts[1])))
         try:
             for number in (2, 3):
-                finish(
+                run_blocking(
                     link.ask(Request(RequestType.ADD, (number, f"{hosts[number]}:{_PORT}")), wire.Empty, _START_SECONDS)
                 )
-                finish(link.ask(Request(RequestType.ASSIGN, (number, int(Role.VOTER))), wire.Empty, _START_SECONDS))
-            finish(link.ask(Request(RequestType.OPEN, ("bench", 0, "")), wire.Empty, _START_SECONDS))
+                run_blocking(
+                    link.ask(Request(RequestType.ASSIGN, (number, int(Role.VOTER))), wire.Empty, _START_SECONDS)
+                )
+            run_blocking(link.ask(Request(RequestType.OPEN, ("bench", 0, "")), wire.Empty, _START_SECONDS))
             yield link
         except errors.DbAccessorError as error:
             raise BenchError(f"the bare libdqlite cluster failed: {error}") from error

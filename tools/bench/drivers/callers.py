@@ -14,7 +14,7 @@ import sqlalchemy
 
 import dbaccessor
 from bench.drivers.workloads import CREATED
-from dbaccessor.client.sync.connection import SyncConnection, finish
+from dbaccessor.client.sync.connection import SyncConnection, run_blocking
 from dbaccessor.dqlite.protocol import calls, wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 
@@ -81,12 +81,13 @@ def alchemy(url: str, **arguments: Any) -> Iterator[Caller]:
 
 def bare(link: SyncConnection) -> Caller:
     def execute(sql: str, *values: int) -> None:
-        finish(link.ask(Request(RequestType.EXEC_SQL, (0, sql), values), wire.Result, _STATEMENT_SECONDS))
+        run_blocking(link.ask(Request(RequestType.EXEC_SQL, (0, sql), values), wire.Result, _STATEMENT_SECONDS))
 
     for statement in SCHEMA:
         execute(statement)
     return _blocking(
-        lambda: finish(link.ask_rows(calls.encode_query(_READ, (1,)), _STATEMENT_SECONDS)), lambda: execute(_WRITE, 1)
+        lambda: run_blocking(link.ask_rows(calls.encode_query(_READ, (1,)), _STATEMENT_SECONDS)),
+        lambda: execute(_WRITE, 1),
     )
 
 

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from controller.domain.machines import enrolment, instance_addresses, lifecycle, tables
 from controller.domain.machines.enrolment import Draft
-from controller.domain.machines.lifecycle import Machine, State, Want
+from controller.domain.machines.lifecycle import Machine, NextAction, State
 from controller.domain.machines.schedule import Pace, Schedule
 from controller.domain.providers.interface import Instance, NotDone, Provider, ProviderError, Refused, Spec, TryAgain
 from controller.domain.providers.lxd import provider as lxd
@@ -158,9 +158,9 @@ class ComputeProvisioner:
             due = self._due_at(machine)
             if due > now:
                 next_due = min(next_due, due)
-            elif machine.wants is Want.START and machine.uuid not in self._busy:
+            elif machine.next_action is NextAction.START and machine.uuid not in self._busy:
                 to_start.append(machine)
-            elif machine.wants is Want.STOP:
+            elif machine.next_action is NextAction.STOP:
                 self._start_task(machine.uuid, lambda m=machine: self._stop(provider, m))  # type: ignore[misc]
         self._due = {m.uuid: self._due[m.uuid] for m in todo if m.uuid in self._due}
         # `_draft` fails until some controller has an address. Only starts need it, so the stops have already begun.

@@ -55,19 +55,19 @@ class Machine(msgspec.Struct, frozen=True, rename="kebab"):
         return self.provider in ("", provider)
 
     @property
-    def wants(self) -> Want:
+    def next_action(self) -> NextAction:
         """The action that a provider must take for the machine, either now or after the retry delay."""
         if self.manual:
-            return Want.NOTHING
+            return NextAction.NOTHING
         match self.state:
             case State.PENDING | State.STARTING:
-                return Want.START
+                return NextAction.START
             case State.ERROR:
-                return Want.NOTHING if self.retry_seconds is None else Want.START
+                return NextAction.NOTHING if self.retry_seconds is None else NextAction.START
             case State.STOPPING:
-                return Want.STOP
+                return NextAction.STOP
             case State.STARTED | State.LOST | State.STOPPED:
-                return Want.NOTHING
+                return NextAction.NOTHING
             case _:
                 assert_never(self.state)
 
@@ -79,7 +79,7 @@ class ListedMachine(Machine, frozen=True, rename="kebab"):
     agent_controller: str = ""
 
 
-class Want(enum.Enum):
+class NextAction(enum.Enum):
     NOTHING = "nothing"
     START = "start"
     STOP = "stop"
@@ -95,7 +95,7 @@ def new(uuid: str, number: int, *, manual: bool = False) -> Machine:
 
 def about_to_start(machine: Machine, provider: str = "") -> Machine:
     """Return the machine in the state `starting`. Commit this before you ask the provider to start the machine."""
-    _require(machine, machine.wants is Want.START and machine.is_for(provider), "start")
+    _require(machine, machine.next_action is NextAction.START and machine.is_for(provider), "start")
     return replace(machine, state=State.STARTING, attempts=machine.attempts + 1, retry_seconds=None, provider=provider)
 
 
@@ -141,7 +141,7 @@ def retried(machine: Machine) -> Machine:
 
     `attempts` is not reset: it tells `removed` that a provider may have an instance, which must be stopped.
     """
-    if machine.wants is Want.START and machine.state is not State.ERROR:
+    if machine.next_action is NextAction.START and machine.state is not State.ERROR:
         return machine
     _require(machine, machine.state is State.ERROR, "be retried")
     return replace(machine, state=State.PENDING, reason="", retry_seconds=None)
@@ -168,7 +168,7 @@ def reported(machine: Machine, address: str, reason: str) -> Machine:
 
 def waits(machine: Machine, reason: str) -> Machine:
     """Return the machine with the `reason` why its start or stop has to wait."""
-    _require(machine, machine.wants is not Want.NOTHING, "wait")
+    _require(machine, machine.next_action is not NextAction.NOTHING, "wait")
     return replace(machine, reason=reason)
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from controller.domain.machines import lifecycle
-from controller.domain.machines.lifecycle import Machine, NotNow, State, Want
+from controller.domain.machines.lifecycle import Machine, NextAction, NotNow, State
 from dbaccessor import errors
 from dbaccessor.client.aio.transaction import Transaction
 
@@ -107,7 +107,7 @@ async def retry(tx: Transaction, numbers: Sequence[int]) -> tuple[Machine, ...]:
     try:
         return await _apply_transition(tx, machines, lifecycle.retried)
     except NotNow:
-        ineligible = [m for m in machines if m.state is not State.ERROR and m.wants is not Want.START]
+        ineligible = [m for m in machines if m.state is not State.ERROR and m.next_action is not NextAction.START]
         states = ", ".join(f"machine {m.number} is {'manual' if m.manual else m.state}" for m in ineligible)
         raise errors.Refused(f"only machines in the error state can be retried: {states}") from None
 

@@ -27,7 +27,7 @@ from dbaccessor import errors
 from dbaccessor.client import last_write, retry
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import Pool
-from dbaccessor.client.instruments import Request
+from dbaccessor.client.instruments import RequestMetrics
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.sql import parameters, statements
 
@@ -117,7 +117,7 @@ class GroupCommit:
             self._task = asyncio.create_task(self._work())
         deadline_timer = asyncio.get_running_loop().call_at(deadline, self._fail_at_deadline, request)
         try:
-            with Request(self._connections.measured, self._connections) as measurement:
+            with RequestMetrics(self._connections.measured, self._connections) as measurement:
                 measurement.attempt()
                 row = await request.outcome
                 measurement.answered()

@@ -32,7 +32,7 @@ from dbaccessor.client.aio.watch import Watch
 from dbaccessor.client.aio.write_order import Turn, WriteOrder
 from dbaccessor.client.connectors import Connector
 from dbaccessor.client.core.replay import ReplayableTransaction
-from dbaccessor.client.instruments import Namespace, Request
+from dbaccessor.client.instruments import Namespace, RequestMetrics
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.connection import Connection, Query
 from dbaccessor.dqlite.protocol.large_result import Spool
@@ -118,7 +118,7 @@ class Database:
         - Refused if a statement failed.
         """
         deadline = self._writers.deadline(deadline_seconds)
-        with Request(self._measured, self._connector) as request:
+        with RequestMetrics(self._measured, self._connector) as request:
             try:
                 route = self._route(read_only, deadline)
                 work = ReplayableTransaction(route, replays=True, read_only=read_only)
@@ -135,7 +135,12 @@ class Database:
 
     @contextlib.asynccontextmanager
     async def _transact(
-        self, work: ReplayableTransaction[Connection], route: PoolRoute, request: Request, *, has_turn: bool = False
+        self,
+        work: ReplayableTransaction[Connection],
+        route: PoolRoute,
+        request: RequestMetrics,
+        *,
+        has_turn: bool = False,
     ) -> AsyncIterator[Transaction]:
         """Make one attempt at a transaction: wait for its turn, begin, run the block, and commit."""
         read_only = work.read_only
@@ -188,13 +193,13 @@ class Database:
         checked before COMMIT, and Refused is raised if one points to a missing row.
         """
         deadline = self._writers.deadline(deadline_seconds)
-        with Request(self._measured, self._connector) as request:
+        with RequestMetrics(self._measured, self._connector) as request:
             return await self._run(fn, request, deadline, read_only, foreign_keys)
 
     async def _run(
         self,
         fn: Callable[[Transaction], Awaitable[_T]],
-        request: Request,
+        request: RequestMetrics,
         deadline: float,
         read_only: bool = False,
         foreign_keys: bool = True,
@@ -218,7 +223,7 @@ class Database:
     async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float = 10) -> Result:
         """Run and commit one write statement. Calls that are waiting at the same time share a commit."""
         deadline = self._writers.deadline(deadline_seconds)
-        with Request(self._measured, self._connector) as request:
+        with RequestMetrics(self._measured, self._connector) as request:
             statement = statements.read(sql)
             if not statement.counts_rows or statement.called_counters:
                 return await self._run(lambda tx: tx.execute(sql, params), request, deadline)
@@ -237,7 +242,7 @@ class Database:
             self._counters.keep(counters)
             return result
 
-    async def _take_outcome(self, write: Write, request: Request) -> Result:
+    async def _take_outcome(self, write: Write, request: RequestMetrics) -> Result:
         """Return the result that a group has set for the write, or raise its error."""
         assert write.outcome is not None
         request.attempt()
@@ -249,7 +254,7 @@ class Database:
         return write.outcome
 
     async def _commit_in_turn(
-        self, write: Write, turn: Turn, request: Request, run: Callable[[Transaction], Awaitable[Result]]
+        self, write: Write, turn: Turn, request: RequestMetrics, run: Callable[[Transaction], Awaitable[Result]]
     ) -> Result:
         """Commit the write in one round trip, or else `run` it in a transaction."""
         with SharedWrite(write.call, self._route(False, write.deadline), self._order, turn, request) as shared_write:
@@ -301,7 +306,7 @@ class Database:
 
         spool = Spool(_STREAM_MEMORY_BYTES)
         try:
-            with Request(self._measured, self._connector) as request:
+            with RequestMetrics(self._measured, self._connector) as request:
                 columns = await retry.Retries(deadline, self._is_closed).run(self._readers.use, deadline, fetch)
             for part in spool.read():
                 for values in part:
@@ -338,7 +343,7 @@ class Database:
             request.attempt()
             return await self._readers.use(deadline, run_query)
 
-        with Request(self._measured, self._connector) as request:
+        with RequestMetrics(self._measured, self._connector) as request:
             query = Query(sql, params)
             try:
                 return await retry.Retries(deadline, self._is_closed).run(attempt)

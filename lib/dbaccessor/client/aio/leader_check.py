@@ -12,7 +12,7 @@ from dbaccessor.client.connectors import Connector
 from dbaccessor.client.core.leader_check import (
     BESIDE_SECONDS,
     MIN_VOTERS,
-    Known,
+    KnownLeader,
     LeaderCheck,
     confirms,
     voters_among,
@@ -41,13 +41,13 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
         self._voters: frozenset[str] = frozenset()
         # A Raft term in which `_leader` has led, which is a lower bound for its current term. 0 if none is known.
         self._led_term = 0
-        self.known = Known(None, "", 0, frozenset())
+        self.known = KnownLeader(None, "", 0, frozenset())
         # The connections to the other voters. A `Follower` asks a voter which leader it follows, and a `Voter` asks a
         # voter for its terms.
         self._followers: dict[str, Follower] = {}
         self._term_servers: dict[str, Voter] = {}
 
-    def ask_beside(self, connection: BaseConnection) -> Round | None:
+    def start_voter_poll(self, connection: BaseConnection) -> Round | None:
         """Return a Round that polls the voters while a read runs, or None if the read must be confirmed afterwards."""
         self._check_identity()
         term = self.known.term_for(connection)
@@ -76,14 +76,14 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
 
     async def ask_voters(self, connection: BaseConnection, members: tuple[Member, ...], deadline: float) -> None:
         """Do the part of `confirm` that sends nothing on `connection`. Raises NotReady."""
-        if (round_ := self.ask_beside(connection)) is not None:
+        if (round_ := self.start_voter_poll(connection)) is not None:
             round_.begin()
         if not await self._is_majority(round_, connection, members):
             await self._ask_followers(connection, voters_among(members), deadline)
 
     async def _ask_followers(self, connection: BaseConnection, voters: frozenset[str], deadline: float) -> None:
         leader = connection.name
-        if connection.dialled_as != self._check_identity():
+        if connection.caller_identity != self._check_identity():
             raise errors.NotReady("the cluster's epoch changed during the read")
         if not voters:
             raise errors.NotReady(without_node_ids(f"{leader} lists no voters", "member"))
@@ -108,7 +108,7 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
                 raise errors.NotReady(
                     without_node_ids(f"{leader} could not be confirmed as the leader: {problem}", "member")
                 )
-        if connection.dialled_as != self._connector.identity:
+        if connection.caller_identity != self._connector.identity:
             raise errors.NotReady("the cluster's epoch changed during the read")
         self._remember(leader, voters)
         if not self._led_term and len(voters) >= MIN_VOTERS:
@@ -126,7 +126,7 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
         return asyncio.get_running_loop().time()
 
     def _publish(self) -> None:
-        self.known = Known(self._identity, self._leader, self._led_term, self._voters)
+        self.known = KnownLeader(self._identity, self._leader, self._led_term, self._voters)
 
     def _check_identity(self) -> object:
         """Return `Connector.identity`. If it has changed (a new epoch), forget the leader and close connections."""

@@ -165,7 +165,7 @@ class Pool:
             connection, idle_since = self._idle.pop()
             self._budget.remove_idle(connection)
             is_fresh = asyncio.get_running_loop().time() - idle_since <= IDLE_SECONDS
-            is_ours = connection.dialled_as == self._connector.identity
+            is_ours = connection.caller_identity == self._connector.identity
             if is_fresh and connection.usable and is_ours and connection.name not in self._connector.silent_nodes:
                 return connection
             if is_fresh:

@@ -11,7 +11,7 @@ from dbaccessor.client.aio.transaction import PoolRoute
 from dbaccessor.client.aio.write_order import Turn, WriteOrder
 from dbaccessor.client.core import sharing
 from dbaccessor.client.core.replay import ReplayableTransaction
-from dbaccessor.client.instruments import Request
+from dbaccessor.client.instruments import RequestMetrics
 from dbaccessor.client.write_window import ExtraConnectionRefused
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.connection import Connection
@@ -30,7 +30,7 @@ _RECENT_SECONDS = 0.1
 class SharedWrite(contextlib.ExitStack):
     """One call whose turn has come. A planned stop of the member waits from its request until the block ends."""
 
-    def __init__(self, call: Call, route: PoolRoute, order: WriteOrder, turn: Turn, request: Request) -> None:
+    def __init__(self, call: Call, route: PoolRoute, order: WriteOrder, turn: Turn, request: RequestMetrics) -> None:
         super().__init__()
         self._call = call
         self._route = route

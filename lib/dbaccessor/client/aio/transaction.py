@@ -63,7 +63,7 @@ class PoolRoute:
     async def acquire(self, deadline: float) -> Connection:
         return await self.pool.acquire(deadline)
 
-    def hold(self, connection: Connection) -> None:
+    def keep_alive(self, connection: Connection) -> None:
         self.writer.beat()
         if connection.name == self.own_name():
             self.writer.descriptor = connection.descriptor
@@ -187,7 +187,7 @@ class Transaction:
     async def confirm(self) -> None:
         """Confirm now that the node is the leader, so that the caller can act on what it reads in this transaction."""
         async with self._lock, self._statement():
-            await self._work.persist(self._leader_check.confirm_read, deadline=self._deadline)
+            await self._work.run_with_replay(self._leader_check.confirm_read, deadline=self._deadline)
 
     @contextlib.asynccontextmanager
     async def savepoint(self) -> AsyncIterator[None]:
@@ -295,11 +295,13 @@ class Transaction:
             # The leader may have closed the connection during the pause. Check first, so that the caller gets NotReady
             # and can retry. A failed COMMIT would raise Indefinite.
             async with self._statement():
-                await self._work.persist(lambda connection: connection.still_leads(deadline_seconds=self._left()))
+                await self._work.run_with_replay(
+                    lambda connection: connection.still_leads(deadline_seconds=self._left())
+                )
         if not self._foreign_keys:
-            await self._work.persist(lambda connection: check_references(connection.query))
+            await self._work.run_with_replay(lambda connection: check_references(connection.query))
         if self._has_sent:
-            await self._work.persist(self._leader_check.confirm, deadline=self._deadline)
+            await self._work.run_with_replay(self._leader_check.confirm, deadline=self._deadline)
         await self._work.commit()
 
     async def roll_back(self, error: BaseException) -> None:

@@ -4,9 +4,9 @@ Dqlite serves reads without consulting a quorum, so a leader that was paused and
 notices. A write that changes no row has the same problem. Each read is therefore confirmed by a majority: the node
 itself and enough *other* voters. docs/contribute/read-proofs.md explains the two methods:
 
-- *Concurrently with the read* (`ask_beside`, then `is_confirmed`): while the node lists the voters and then reads,
-  other voters report the newest term that they know. If the node has led in that term or a later one, the read is
-  confirmed. This method needs three voters, and a term in which the node is known to have led.
+- *Concurrently with the read* (`start_voter_poll`, then `is_confirmed`): while the node lists the voters and then
+  reads, other voters report the newest term that they know. If the node has led in that term or a later one, the read
+  is confirmed. This method needs three voters, and a term in which the node is known to have led.
 - *After the read* (`confirm_read`): the node lists the voters. Other voters report their terms, or name the leader that
   they follow. Then one more request on the same connection must succeed: it would fail if the node had stepped down
   since the read. In a transaction, COMMIT is that request (`confirm`).
@@ -47,7 +47,7 @@ class Poll(Protocol):
 _P = TypeVar("_P", bound=Poll)
 
 
-class Known(NamedTuple):
+class KnownLeader(NamedTuple):
     """What an AsyncLeaderCheck has learned under one `Connector.identity`. Immutable, so other threads can read it."""
 
     identity: object
@@ -57,7 +57,7 @@ class Known(NamedTuple):
 
     def term_for(self, connection: BaseConnection) -> int:
         """Return the term against which voters can concurrently confirm a read on this connection, or 0 if none."""
-        applies = (self.identity, self.leader) == (connection.dialled_as, connection.name)
+        applies = (self.identity, self.leader) == (connection.caller_identity, connection.name)
         return self.term if applies and len(self.voters) >= MIN_VOTERS else 0
 
 
@@ -75,7 +75,7 @@ class LeaderCheck(Generic[_P]):
     def now(self) -> float:
         raise NotImplementedError
 
-    def ask_beside(self, connection: BaseConnection) -> _P | None:
+    def start_voter_poll(self, connection: BaseConnection) -> _P | None:
         raise NotImplementedError
 
     async def collect(self, round_: _P, voters: frozenset[str]) -> set[str]:
@@ -88,7 +88,7 @@ class LeaderCheck(Generic[_P]):
     def _remember(self, leader: str, voters: frozenset[str]) -> None:
         """Record a confirmed leader."""
 
-    def left(self, deadline: float) -> float:
+    def seconds_left(self, deadline: float) -> float:
         return max(0.0, deadline - self.now())
 
     async def run(
@@ -101,10 +101,10 @@ class LeaderCheck(Generic[_P]):
         in_transaction: bool = False,
     ) -> Result | errors.Refused:
         """Return the confirmed outcome of a statement. An error like "no such table" can come from stale data too."""
-        round_ = self.ask_beside(connection)
+        round_ = self.start_voter_poll(connection)
         on_sent = round_.begin if round_ is not None else lambda: None
         outcome, members = await connection.answer_as_leader(
-            call, on_sent, in_transaction=in_transaction, deadline_seconds=self.left(deadline)
+            call, on_sent, in_transaction=in_transaction, deadline_seconds=self.seconds_left(deadline)
         )
         if not await self.is_confirmed(round_, connection, members):
             await self.confirm_read(connection, members, deadline=min(deadline, self.now() + wait_seconds))
@@ -120,7 +120,10 @@ class LeaderCheck(Generic[_P]):
     async def _is_majority(self, round_: _P | None, connection: BaseConnection, members: tuple[Member, ...]) -> bool:
         voters = voters_among(members)
         confirmed_by = set() if round_ is None else await self.collect(round_, voters)
-        if not is_majority(connection.name, confirmed_by, members) or connection.dialled_as != self._connector.identity:
+        if (
+            not is_majority(connection.name, confirmed_by, members)
+            or connection.caller_identity != self._connector.identity
+        ):
             return False
         self._remember(connection.name, voters)
         return True
@@ -135,7 +138,7 @@ class LeaderCheck(Generic[_P]):
         """
         try:
             if members is None:
-                members = await connection.cluster(deadline_seconds=self.left(deadline))
+                members = await connection.cluster(deadline_seconds=self.seconds_left(deadline))
             await self.ask_voters(connection, members, deadline)
         except BaseException:
             self._on_round("unconfirmed")
@@ -149,7 +152,7 @@ class LeaderCheck(Generic[_P]):
         """Call `confirm`, and then check that the node is still the leader. Raises NotReady or NotLeader."""
         await self.confirm(connection, members, deadline=deadline)
         try:
-            await connection.still_leads(deadline_seconds=self.left(deadline))
+            await connection.still_leads(deadline_seconds=self.seconds_left(deadline))
         except BaseException:
             connection.close()
             raise

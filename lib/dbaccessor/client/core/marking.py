@@ -29,7 +29,7 @@ UNCHANGED: Final = 1 << 62
 
 async def lock(route: Route[Any], connection: BaseConnection, deadline: float) -> None:
     """Read an anchor, and then take the write lock, so that no later statement finds the database busy."""
-    seconds_left = route.leader_check.left
+    seconds_left = route.leader_check.seconds_left
     await read_anchor(route, connection, deadline)
     await connection.execute("BEGIN IMMEDIATE", deadline_seconds=seconds_left(deadline))
     if connection.anchor is None:
@@ -48,7 +48,7 @@ async def read_anchor(route: Route[Any], connection: BaseConnection, deadline: f
     if connection.anchor is None or now - connection.anchored_at > _ANCHOR_SECONDS:
         connection.anchor = None
         with contextlib.suppress(errors.Refused):  # There is no table yet.
-            newest = await connection.query(marks.NEWEST, deadline_seconds=route.leader_check.left(deadline))
+            newest = await connection.query(marks.NEWEST, deadline_seconds=route.leader_check.seconds_left(deadline))
             _set_anchor(connection, newest, now)
 
 
@@ -57,7 +57,7 @@ async def read_confirmed_anchor(route: Route[Any], connection: BaseConnection, d
     check = route.leader_check
     now = check.now()
     connection.anchor = None
-    outcome = await check.run(connection, Query(marks.NEWEST), deadline, check.left(deadline))
+    outcome = await check.run(connection, Query(marks.NEWEST), deadline, check.seconds_left(deadline))
     if not isinstance(outcome, errors.Refused):
         _set_anchor(connection, outcome.returned, now)
 
@@ -72,19 +72,21 @@ async def commit_with(
     connection: BaseConnection, sql: str, deadline_seconds: float, values: wire.Parameters = ()
 ) -> None:
     """Run `sql`, and commit the open transaction unless that fails."""
-    request = Request(RequestType.EXEC_SQL, (0, f"{sql}; COMMIT"), values, mark=wire.UNLOCKS)
+    request = Request(RequestType.EXEC_SQL, (0, f"{sql}; COMMIT"), values, header_flag=wire.UNLOCKS)
     await connection.ask(request, wire.Result, deadline_seconds, changes=True)
 
 
-async def commit_alone(connection: BaseConnection, call: Call, mark: Mark, deadline_seconds: float) -> wire.Result:
+async def commit_single_statement(
+    connection: BaseConnection, call: Call, mark: Mark, deadline_seconds: float
+) -> wire.Result:
     """Commit an `embeddable` statement in one round trip. After an error, the transaction may still be open."""
     # The node stops a request at its first error. It reports the counts of the last insert, which is the mark's, so the
     # statement's own counts are stored in the mark.
     request = Request(RequestType.EXEC_SQL, (0, f"BEGIN IMMEDIATE; {call.sql}; {mark.insert()}; COMMIT"), call.params)
-    return await commit_and_find(connection, request, mark, deadline_seconds)
+    return await commit_and_read_counts(connection, request, mark, deadline_seconds)
 
 
-async def commit_and_find(
+async def commit_and_read_counts(
     connection: BaseConnection, request: Request, mark: Mark, deadline_seconds: float
 ) -> wire.Result:
     """Send a request that commits `mark`. Return the counts stored in it, or counts with the UNCHANGED flag."""
@@ -97,7 +99,7 @@ async def commit_and_find(
     raise errors.Indefinite("the statement's commit mark is missing")
 
 
-async def commit_nothing(route: Route[Any], deadline: float) -> None:
+async def commit_void_mark(route: Route[Any], deadline: float) -> None:
     """Make one attempt to commit a void mark. This changes no data, but lets the leader attempt a checkpoint."""
     connection = await route.acquire(deadline)
     try:
@@ -105,20 +107,24 @@ async def commit_nothing(route: Route[Any], deadline: float) -> None:
         if connection.anchor is None:
             connection.close()
         else:
-            await commit_with(connection, Mark(connection.anchor).insert(void=True), route.leader_check.left(deadline))
+            await commit_with(
+                connection, Mark(connection.anchor).insert(void=True), route.leader_check.seconds_left(deadline)
+            )
     except errors.DbAccessorError:
         connection.close()
     route.release(connection)
 
 
-async def resolve(route: Route[Any], mark: Mark, dialled_as: object, doubt: errors.Indefinite) -> wire.Result | None:
+async def resolve(
+    route: Route[Any], mark: Mark, caller_identity: object, doubt: errors.Indefinite
+) -> wire.Result | None:
     """Return the counts in a committed mark, or None if its transaction can never commit. Raises Indefinite.
 
-    `dialled_as` comes from the connection on which the transaction ran.
+    `caller_identity` comes from the connection on which the transaction ran.
     """
     retries = route.retries()
     try:
-        counts = await retries.run(_resolve_once, route, mark, dialled_as, retries.deadline)
+        counts = await retries.run(_resolve_once, route, mark, caller_identity, retries.deadline)
     except errors.DbAccessorError as error:
         log.debug("in doubt: %s", error)
         raise errors.Indefinite(f"{doubt}; the outcome is unknown: {error}", code=doubt.code) from error
@@ -126,10 +132,10 @@ async def resolve(route: Route[Any], mark: Mark, dialled_as: object, doubt: erro
     return counts
 
 
-async def _resolve_once(route: Route[Any], mark: Mark, dialled_as: object, deadline: float) -> wire.Result | None:
+async def _resolve_once(route: Route[Any], mark: Mark, caller_identity: object, deadline: float) -> wire.Result | None:
     connection = await route.acquire(deadline)
     try:
-        counts = await _find_mark(route, connection, mark, dialled_as, deadline)
+        counts = await _find_mark(route, connection, mark, caller_identity, deadline)
     except BaseException:
         connection.close()
         route.release(connection)
@@ -139,13 +145,13 @@ async def _resolve_once(route: Route[Any], mark: Mark, dialled_as: object, deadl
 
 
 async def _find_mark(
-    route: Route[Any], connection: BaseConnection, mark: Mark, dialled_as: object, deadline: float
+    route: Route[Any], connection: BaseConnection, mark: Mark, caller_identity: object, deadline: float
 ) -> wire.Result | None:
-    result = await connection.query(marks.FIND, mark.key, deadline_seconds=route.leader_check.left(deadline))
+    result = await connection.query(marks.FIND, mark.key, deadline_seconds=route.leader_check.seconds_left(deadline))
     own_row = next((row for row in result.rows if row[0] == mark.id), None)
     if own_row is not None and own_row[1] is not None:
         return wire.Result(own_row[2], own_row[1])
-    if connection.dialled_as != dialled_as:
+    if connection.caller_identity != caller_identity:
         raise errors.Refused("a new epoch has begun, which may be missing commits from the previous one")
     if not result.rows:
         raise errors.Refused("the commit marks from that time have been deleted")
@@ -157,7 +163,7 @@ async def _find_mark(
 async def _make_void(route: Route[Any], connection: BaseConnection, mark: Mark, deadline: float) -> None:
     """Commit a void mark to exclude its transaction, which may still be in flight or in another node's log."""
     try:
-        await connection.execute("BEGIN IMMEDIATE", deadline_seconds=route.leader_check.left(deadline))
-        await commit_with(connection, mark.insert(void=True), route.leader_check.left(deadline))
+        await connection.execute("BEGIN IMMEDIATE", deadline_seconds=route.leader_check.seconds_left(deadline))
+        await commit_with(connection, mark.insert(void=True), route.leader_check.seconds_left(deadline))
     except (errors.ConstraintFailed, errors.Indefinite) as error:  # Look for the mark again.
         raise errors.NotReady(str(error), code=error.code) from error

@@ -1,4 +1,11 @@
-"""A transaction that is replayed on the next leader if its connection is lost before it commits."""
+"""A transaction that is replayed on the next leader if its connection is lost before it commits.
+
+| method | commits | on which leader | called by |
+|---|---|---|---|
+| `commit` | the open transaction | any | both clients, at the end of a transaction |
+| `commit_shared` | one autocommit statement, with other clients' | the engine | `sync.writer`, `aio.shared_write` |
+| `commit_on_older_node` | one autocommit statement, alone | one without shared commits | `sync.writer` |
+"""
 
 from __future__ import annotations
 
@@ -53,7 +60,7 @@ class ReplayableTransaction(Generic[_C]):
         self.read_only = read_only
         self.foreign_keys = foreign_keys
         self._journal = Journal()
-        self._dialled_as: object = None
+        self._caller_identity: object = None
         self._wrote = False
         self._temporary = False
         self._must_confirm = False
@@ -72,18 +79,18 @@ class ReplayableTransaction(Generic[_C]):
         """Make one attempt to begin the transaction on the leader."""
         connection = await self._begin(deadline)
         self._journal = Journal()
-        self._dialled_as = connection.dialled_as
+        self._caller_identity = connection.caller_identity
         self._wrote = False
         return connection
 
-    def adopt(self, reads: Journal) -> None:
+    def adopt_journal(self, reads: Journal) -> None:
         """Replace the journal with the queries whose results the program has seen. Call this before the first write."""
         self._journal = reads
 
     async def run(self, call: Call) -> Outcome:
         """Run a statement. Return its result, or a Refused that leaves the transaction open. Any exception ends it."""
-        self._note(call)
-        outcome = await self.persist(self._run, call)
+        self._record_statement_kind(call)
+        outcome = await self.run_with_replay(self._run, call)
         self._journal.add(call, outcome)
         return outcome
 
@@ -92,7 +99,7 @@ class ReplayableTransaction(Generic[_C]):
 
         A subclass may run only the first calls, and then returns fewer results.
         """
-        results = await self.persist(self._run_series, calls)
+        results = await self.run_with_replay(self._run_series, calls)
         for call, result in zip(calls, results or (), strict=False):
             self._journal.add(call, result)
         return results
@@ -101,13 +108,13 @@ class ReplayableTransaction(Generic[_C]):
         """Call `group.run`, in a transaction without `replays`. The outcomes are confirmed only by the commit."""
         self._wrote = True
         self._must_confirm = True
-        outcomes = await self.persist(group.run, calls, self._leader_check.left(deadline))
+        outcomes = await self.run_with_replay(group.run, calls, self._leader_check.seconds_left(deadline))
         self._group_has_changed_rows |= any(isinstance(item, Result) and item.rows_affected for item in outcomes)
         return outcomes
 
     async def run_first(self, connection: _C, call: Call, wait_seconds: float) -> Outcome:
         """Run and confirm the first statement. After a Refused, the caller must check that the transaction is open."""
-        self._note(call)
+        self._record_statement_kind(call)
         outcome = await self._leader_check.run(
             connection, call, self._route.statement_deadline(), wait_seconds, in_transaction=True
         )
@@ -119,7 +126,7 @@ class ReplayableTransaction(Generic[_C]):
         if self.connection is None:
             return
         if seconds is None:
-            seconds = self._leader_check.left(self._route.wait_deadline())
+            seconds = self._leader_check.seconds_left(self._route.wait_deadline())
         try:
             with contextlib.suppress(errors.DbAccessorError):
                 await self.connection.execute("ROLLBACK", deadline_seconds=seconds)
@@ -129,7 +136,7 @@ class ReplayableTransaction(Generic[_C]):
 
     async def commit(self) -> None:
         """Commit the transaction. The outcome is unknown only if this raises Indefinite."""
-        await self.persist(self._commit)
+        await self.run_with_replay(self._commit)
 
     async def commit_shared(
         self,
@@ -187,7 +194,7 @@ class ReplayableTransaction(Generic[_C]):
             return await sharing.commit(connection, call, mark, seconds, limit_seconds)
         except errors.Indefinite as error:
             if (counts := await self._resolve(connection, mark, error)) is None:
-                code = errors.NOT_RESENT if connection.is_late else error.code
+                code = errors.NOT_RESENT if connection.has_timed_out else error.code
                 raise errors.NotReady(f"nothing was committed: {error}", code=code) from error
             return counts
         except errors.DbAccessorError as error:
@@ -196,11 +203,11 @@ class ReplayableTransaction(Generic[_C]):
             self.release(close=error.code & 0xFF != errors.BUSY)
             raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
 
-    async def commit_at_once(self, connection: _C, call: Call) -> Result | None:
+    async def commit_on_older_node(self, connection: _C, call: Call) -> Result | None:
         """Like `commit_shared`, but for an `embeddable` statement on an older node. Keeps the connection."""
         self.connection = connection
         deadline = self._route.statement_deadline()
-        if connection.begins_apart or connection.has_settings or connection.foreign_keys != self.foreign_keys:
+        if connection.needs_separate_begin or connection.has_settings or connection.foreign_keys != self.foreign_keys:
             return None
         try:
             await marking.read_anchor(self._route, connection, self._route.wait_deadline())
@@ -211,19 +218,21 @@ class ReplayableTransaction(Generic[_C]):
         mark = Mark(connection.anchor)
         counts: wire.Result | None
         try:
-            counts = await marking.commit_alone(connection, call, mark, self._leader_check.left(deadline))
+            counts = await marking.commit_single_statement(
+                connection, call, mark, self._leader_check.seconds_left(deadline)
+            )
         except errors.Indefinite as error:
             counts = await self._resolve(connection, mark, error)
-            if counts is None and (connection.is_late or error.code == errors.NOT_RESENT):
+            if counts is None and (connection.has_timed_out or error.code == errors.NOT_RESENT):
                 raise errors.NotReady(f"nothing was committed: {error}", code=errors.NOT_RESENT) from error
         except errors.DbAccessorError as error:
-            connection.begins_apart = error.code == errors.RANGE
+            connection.needs_separate_begin = error.code == errors.RANGE
             with contextlib.suppress(errors.DbAccessorError):
                 await connection.execute("ROLLBACK", deadline_seconds=1)
             return None
         return None if counts is None else Result.of(call.statement, counts)
 
-    async def persist(
+    async def run_with_replay(
         self, step: Callable[Concatenate[_C, _P], Awaitable[_T]], *arguments: _P.args, **keywords: _P.kwargs
     ) -> _T:
         """Call `step` with the connection. If the transaction is lost meanwhile, replay it, and repeat the step."""
@@ -236,7 +245,7 @@ class ReplayableTransaction(Generic[_C]):
                 return await step(connection, *arguments, **keywords)
             except _LOST as error:
                 losses += was_usable
-                if not self.replays or connection.is_late or error.code == errors.NOT_RESENT:
+                if not self.replays or connection.has_timed_out or error.code == errors.NOT_RESENT:
                     raise
                 if losses >= MAX_LOSSES or self.retries_exhausted:
                     raise _lost_again_error(error, "this has happened twice", error.code) from error
@@ -251,7 +260,7 @@ class ReplayableTransaction(Generic[_C]):
                 connection.close()
             self._route.release(connection)
 
-    def _note(self, call: Call) -> None:
+    def _record_statement_kind(self, call: Call) -> None:
         self._wrote |= call.statement.kind is Kind.WRITE
         self._temporary |= call.statement.temporary
 
@@ -260,7 +269,7 @@ class ReplayableTransaction(Generic[_C]):
         try:
             await self._apply_settings(connection, deadline)
             if self.read_only:
-                await connection.execute("BEGIN", deadline_seconds=self._leader_check.left(deadline))
+                await connection.execute("BEGIN", deadline_seconds=self._leader_check.seconds_left(deadline))
             else:
                 await self._lock(connection, deadline)
         except BaseException as error:
@@ -273,20 +282,20 @@ class ReplayableTransaction(Generic[_C]):
                 raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
             raise
         self.connection = connection
-        self._route.hold(connection)
+        self._route.keep_alive(connection)
         return connection
 
     async def _lock(self, connection: _C, deadline: float) -> None:
         await marking.lock(self._route, connection, deadline)
 
     async def _apply_settings(self, connection: _C, deadline: float) -> None:
-        await connection.reset_settings(deadline_seconds=self._leader_check.left(deadline))
-        await connection.set_foreign_keys(self.foreign_keys, deadline_seconds=self._leader_check.left(deadline))
+        await connection.reset_settings(deadline_seconds=self._leader_check.seconds_left(deadline))
+        await connection.set_foreign_keys(self.foreign_keys, deadline_seconds=self._leader_check.seconds_left(deadline))
 
     async def _run(self, connection: _C, call: Call) -> Outcome:
         try:
             return await connection.run(
-                call, deadline_seconds=self._leader_check.left(self._route.statement_deadline())
+                call, deadline_seconds=self._leader_check.seconds_left(self._route.statement_deadline())
             )
         except errors.Refused as error:
             if await self._is_still_open(connection):
@@ -294,12 +303,12 @@ class ReplayableTransaction(Generic[_C]):
             raise
 
     async def _run_series(self, connection: _C, calls: Sequence[Call]) -> list[Result] | None:
-        if connection.begins_apart:
+        if connection.needs_separate_begin:
             return None
-        return await series.run(connection, calls, self._leader_check.left(self._route.statement_deadline()))
+        return await series.run(connection, calls, self._leader_check.seconds_left(self._route.statement_deadline()))
 
     async def _is_still_open(self, connection: _C) -> bool:
-        seconds = self._leader_check.left(self._route.wait_deadline())
+        seconds = self._leader_check.seconds_left(self._route.wait_deadline())
         return connection.usable and await connection.is_in_transaction(deadline_seconds=seconds)
 
     async def _commit(self, connection: _C) -> None:
@@ -310,7 +319,7 @@ class ReplayableTransaction(Generic[_C]):
             if mark is not None:
                 mark_sql = await self._prepare_mark(connection, mark, deadline)
                 try:
-                    await self._commit_with(connection, mark_sql, self._leader_check.left(deadline))
+                    await self._commit_with(connection, mark_sql, self._leader_check.seconds_left(deadline))
                     return
                 except errors.Refused as error:
                     # The transaction may have dropped our table, or filled the database.
@@ -321,7 +330,7 @@ class ReplayableTransaction(Generic[_C]):
             if self._must_confirm:  # Without a mark, the commit may change no page, and then needs no majority.
                 await self._leader_check.confirm(connection, deadline=deadline)
             # If COMMIT succeeds, the node has led since BEGIN: a node that loses leadership closes the database.
-            await connection.execute("COMMIT", deadline_seconds=self._leader_check.left(deadline))
+            await connection.execute("COMMIT", deadline_seconds=self._leader_check.seconds_left(deadline))
         except errors.Indefinite as error:
             is_slow = self._journal.may_be_large and self._leader_check.now() - began_at >= _SLOW_COMMIT_SECONDS
             doubt = errors.Indefinite(f"{error}; {_TOO_LARGE}" if is_slow else str(error), code=error.code)
@@ -345,7 +354,7 @@ class ReplayableTransaction(Generic[_C]):
 
     async def _resolve(self, lost_connection: _C, mark: Mark, doubt: errors.Indefinite) -> wire.Result | None:
         self.release(close=True)
-        counts = await marking.resolve(self._route, mark, lost_connection.dialled_as, doubt)
+        counts = await marking.resolve(self._route, mark, lost_connection.caller_identity, doubt)
         self._lost_commits += counts is None
         return counts
 
@@ -367,7 +376,7 @@ class ReplayableTransaction(Generic[_C]):
             raise errors.Refused(f"its statements and parameters exceed {journal.MAX_BYTES >> 20} MiB")
         connection = await self._begin(deadline)
         try:
-            if connection.dialled_as != self._dialled_as:
+            if connection.caller_identity != self._caller_identity:
                 raise errors.Refused("a new epoch has begun")
             self._prepare_replay(connection)
             for number, entry in enumerate(entries, 1):

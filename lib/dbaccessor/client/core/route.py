@@ -33,7 +33,7 @@ class Route(Protocol[_C]):
     async def acquire(self, deadline: float) -> _C:
         """Return a connection to the leader, which the caller must `release`."""
 
-    def hold(self, connection: _C) -> None:
+    def keep_alive(self, connection: _C) -> None:
         """Keep alive the transaction that has just begun on `connection`."""
 
     def release(self, connection: _C) -> None:

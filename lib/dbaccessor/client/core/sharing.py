@@ -59,7 +59,7 @@ async def _commit_returning(
     connection: BaseConnection, request: wire.Request, call: Call, mark: Mark, deadline_seconds: float
 ) -> wire.Result:
     try:
-        return await marking.commit_and_find(connection, request, mark, deadline_seconds)
+        return await marking.commit_and_read_counts(connection, request, mark, deadline_seconds)
     except errors.Refused as error:
         if error.code == _SQLITE_FORMAT and len(connection.unshared) < _MAX_UNSHARED:
             connection.unshared.add(hash(call.sql))
@@ -73,7 +73,9 @@ async def confirm_unchanged(route: Route[Any], connection: BaseConnection, count
     rules that out, because a node that steps down closes the connection's database.
     """
     deadline = route.wait_deadline()
-    outcome = await route.leader_check.run(connection, _LAST_OUTCOME, deadline, route.leader_check.left(deadline))
+    outcome = await route.leader_check.run(
+        connection, _LAST_OUTCOME, deadline, route.leader_check.seconds_left(deadline)
+    )
     if isinstance(outcome, errors.Refused):
         raise outcome
     return wire.Result(outcome.returned.scalar() or counts.last_insert_id, counts.rows_affected & ~marking.UNCHANGED)

@@ -31,7 +31,7 @@ from dbaccessor.client.sync.client import Client
 from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.sql import statements
 from dbaccessor.state import status_socket
-from dbaccessor.state.hint_socket import LeaderHasBuild, Question, WhoLeads
+from dbaccessor.state.hint_socket import LeaderHasBuild, LeaderQuery, Question
 from dbaccessor.status import LocalReads, Status
 from dbaccessor.support import decoding
 
@@ -129,7 +129,7 @@ class Attachment:
         """Attach if the member knows a leader. Otherwise, no query should wait, and `_run` makes the attempt."""
         try:
             with contextlib.suppress(errors.DbAccessorError):  # The client may be closed already.
-                if self._is_confirmed_by_member(WhoLeads()):
+                if self._is_confirmed_by_member(LeaderQuery()):
                     self.state = self._attach()
         finally:
             self._is_first_attempt = False

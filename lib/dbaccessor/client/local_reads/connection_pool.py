@@ -105,7 +105,7 @@ def _verify_files(pooled: PooledConnection[_C]) -> PooledConnection[_C] | None:
     try:
         stamp = shared_state.stamp_of(pooled.path)
     except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         return None
     if stamp == pooled.verified_stamp:
         return pooled

@@ -40,7 +40,7 @@ def decode_result(output: bytes) -> tuple[list[tuple[Any, ...]], tuple[str, ...]
     try:
         return _decode_valid_result(output)
     except INVALID_TEXT_ERRORS as error:
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         return _decode_result_with_invalid_text(output)
 
 

@@ -51,7 +51,7 @@ def load(path: str) -> ctypes.CDLL | None:
         # The ctypes defaults are correct for all other results and arguments.
         engine.dbaccessor_query_message.restype = c_char_p
     except (OSError, AttributeError) as error:
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         return None
     return engine
 

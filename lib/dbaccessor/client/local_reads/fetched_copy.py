@@ -17,7 +17,7 @@ from dbaccessor.client.core.leader_check import MIN_VOTERS
 from dbaccessor.client.local_reads import library, sqlite_errors
 from dbaccessor.client.local_reads.queries import LocalQuery
 from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
-from dbaccessor.client.sync.connection import SyncConnection, finish
+from dbaccessor.client.sync.connection import SyncConnection, run_blocking
 from dbaccessor.client.sync.route import SessionRoute
 from dbaccessor.dqlite.protocol.calls import Query
 from dbaccessor.dqlite.protocol.wire import Role
@@ -42,16 +42,16 @@ def read(route: SessionRoute, query: LocalQuery, max_bytes: int) -> Rows | None:
         # The files are deleted at the end of this block. The open connection can still read them until it closes.
         with tempfile.TemporaryDirectory(prefix="dbaccessor-") as folder:
             path = Path(folder, "copy")
-            is_fetched = finish(retries.run(_fetch_if_cluster_is_small, route, path, max_bytes, retries.deadline))
+            is_fetched = run_blocking(retries.run(_fetch_if_cluster_is_small, route, path, max_bytes, retries.deadline))
             if not is_fetched:
                 return None
             connection = ReplicaConnection(library.chosen(), path, query.definitions)
         return connection.run(query, release=connection.close)
     except sqlite3.Error as error:
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         raise sqlite_errors.to_client_error(error) from error
     except OSError as error:
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         raise errors.Refused(f"cannot copy the database to the temporary directory for this query: {error}") from error
 
 

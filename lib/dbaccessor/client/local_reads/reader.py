@@ -116,7 +116,7 @@ class LocalReader:
         except SchemaMismatch:
             return None
         except sqlite3.Error as error:
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             _raise_if_final(error, database, query)
             log.debug("sending %r to the leader: %s", query.statement.sql, error)
             return None

@@ -150,7 +150,7 @@ class ReplicaClient:
 
         def ask() -> bool:
             newest_terms = {leader.name: term, **witness_terms, self._offer.name: self._read_local_term()}
-            if leader.dialled_as != self._caller or not proof.is_confirmed(term, newest_terms, self._offer.voters):
+            if leader.caller_identity != self._caller or not proof.is_confirmed(term, newest_terms, self._offer.voters):
                 raise Disconnected("this client cannot confirm that leader")
             if 0 < self._shared.position < index:
                 self._ask_applier(shared_state.ADVANCE.pack(shared_state.ADVANCE_MARK, term, index), wait_seconds)
@@ -249,7 +249,7 @@ class ReplicaClient:
             while os.read(self._applier_socket.fileno(), 1) and self._applier_owes_answer:
                 self._applier_owes_answer = False
         except OSError as error:
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             return isinstance(error, BlockingIOError)
         return False
 

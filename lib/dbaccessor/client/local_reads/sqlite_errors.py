@@ -25,7 +25,7 @@ def from_function(error: Exception, message: str) -> Exception:
 
     If `error` comes from a signal handler, it is raised unchanged.
     """
-    interruptions.pass_on(error)
+    interruptions.reraise_if_from_signal(error)
     if isinstance(error, errors.Refused):  # The function has hit one of our limits, which the leader has too.
         return errors.Refused(str(error), code=errors.ERROR)
     if isinstance(error, OverflowError):

@@ -261,7 +261,7 @@ class Overlay:
                 self._guard.check_time()
                 self._cpu_seconds_left -= time.thread_time() - began_at
         except sqlite3.OperationalError as error:
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             refusal = sqlite_errors.to_client_error(error)
             if not (self._state.is_undone and isinstance(refusal, errors.ConstraintFailed)):
                 raise

@@ -18,7 +18,7 @@ from dbaccessor.client.local_reads.replica_client import APPLIER_SECONDS, Replic
 from dbaccessor.client.local_transactions import engine_overlay
 from dbaccessor.client.local_transactions.leader_requests import Grant
 from dbaccessor.client.local_transactions.overlay import Overlay
-from dbaccessor.client.sync.connection import SyncConnection, finish
+from dbaccessor.client.sync.connection import SyncConnection, run_blocking
 from dbaccessor.client.sync.route import SessionRoute
 from dbaccessor.dqlite.protocol.wire import Role
 from dbaccessor.status import LocalReads
@@ -126,7 +126,7 @@ class Overlays:
         try:
             is_reusable = pooled.connection.end()
         except sqlite3.Error as error:  # An earlier error has ended the transaction.
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             is_reusable = False
         if is_reusable:
             self._pool.release(pooled)
@@ -181,7 +181,7 @@ def _is_outdated(state: LocalReads, route: SessionRoute, deadline: float) -> boo
 def _count_voters(route: SessionRoute, deadline: float) -> int:
     leader = route.borrow(deadline, writes=False)
     try:
-        return sum(member.role is Role.VOTER for member in finish(leader.cluster()))
+        return sum(member.role is Role.VOTER for member in run_blocking(leader.cluster()))
     except BaseException:
         leader.close()  # Its response may still come.
         raise

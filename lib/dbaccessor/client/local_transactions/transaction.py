@@ -111,7 +111,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
                 self._enter_replica(connection, lock)
         if (outcome := self._run_on_replica(connection, call)) is None:
             return await super().run_first(connection, call, wait_seconds)
-        self._note(call)
+        self._record_statement_kind(call)
         self._journal.add(call, outcome)
         return outcome
 
@@ -150,8 +150,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         await marking.read_anchor(self._route, connection, deadline)
         if connection.anchor is None:
             await marking.lock(self._route, connection, deadline)  # This creates the commit mark table.
-            await connection.execute("ROLLBACK", deadline_seconds=self._leader_check.left(deadline))
-        with_time = connection.takes_inputs and self._overlays.records_inputs
+            await connection.execute("ROLLBACK", deadline_seconds=self._leader_check.seconds_left(deadline))
+        with_time = connection.replays_time_and_randomness and self._overlays.records_inputs
         if with_time:
             await self._compare_clocks(connection, deadline)
         witness_terms: dict[str, int] = {}
@@ -159,7 +159,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         asked_at = leader_requests.monotonic_microseconds()
         answer = await connection.lock_and_query(
             leader_requests.ask_for_grant(with_time=with_time),
-            deadline_seconds=self._leader_check.left(deadline),
+            deadline_seconds=self._leader_check.seconds_left(deadline),
         )
         if isinstance(answer, errors.Refused):
             if GRANT_FUNCTION not in str(answer):  # The error may have ended the transaction.
@@ -167,7 +167,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             connection.lacks_grants = True
             self._leave_replica(_OLD_LEADER)
         elif (grant := Grant.decode(*answer.rows[0])) is None or connection.anchor is None:
-            self._leave_replica("the membership is changing or the database is full", is_passing=True)
+            self._leave_replica("the membership is changing or the database is full", is_transient=True)
         else:
             grant, connection.clock_skew_microseconds = grant.correct_clock(
                 asked_at, connection.clock_skew_microseconds
@@ -178,7 +178,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         """Measure the clock skew periodically. A grant's round trip proves little, as it includes the lock wait."""
         asked_at = leader_requests.monotonic_microseconds()
         if connection.clock_compared_at is None or asked_at - connection.clock_compared_at > _CLOCK_CHECK_MICROSECONDS:
-            seconds = self._leader_check.left(deadline)
+            seconds = self._leader_check.seconds_left(deadline)
             ((leaders_time,),) = (await connection.ask_rows(leader_requests.ASK_FOR_TIME, seconds)).rows
             assert isinstance(leaders_time, int)
             connection.clock_skew_microseconds = leader_requests.proven_skew(leaders_time, asked_at)
@@ -194,9 +194,11 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             connection.on_lost = self._overlay.connection.close_unless_busy
         except overlay.OtherEstimates as error:
             self.close_overlay()
-            self._leave_replica(str(error), is_passing=True)
+            self._leave_replica(str(error), is_transient=True)
             self._overlays.close_idle()
-            self._session_route.client.distrust(connection.name)  # New connections load the current statistics.
+            self._session_route.client.discard_connections_to(
+                connection.name
+            )  # New connections load the current statistics.
             self._begin_again()
             self._temporary = True
         except sqlite3.Error as error:
@@ -251,7 +253,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         try:
             outcome = pooled.connection.run_with(query.definitions, query, seconds, is_cancelled=note_activity)
         except sqlite3.Error as error:
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             outcome = sqlite_errors.to_client_error(error)
             outcome.__cause__ = error  # This links to the function's own exception.
         except errors.DbAccessorError as error:
@@ -264,14 +266,14 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         return outcome
 
     def _leave_replica_after(self, error: Exception) -> None:
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         is_obstacle = isinstance(error, sqlite3.NotSupportedError)
         obstacle = str(error) if is_obstacle else f"a statement failed on the replica: {error}"
-        self._leave_replica(obstacle, is_passing=isinstance(error, NotYet))
+        self._leave_replica(obstacle, is_transient=isinstance(error, NotYet))
 
-    def _leave_replica(self, obstacle: str, *, is_passing: bool = False) -> None:
+    def _leave_replica(self, obstacle: str, *, is_transient: bool = False) -> None:
         self.obstacle = obstacle
-        self.is_obstacle_passing = is_passing
+        self.is_obstacle_passing = is_transient
         log.debug("running a transaction on the leader because %s", obstacle)
         self._release_overlay()
 
@@ -363,7 +365,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         """Release the write lock. The queries read one confirmed state, so they are valid even if the lock was lost."""
         sql, values = self._unsent.encode(commits=True)
         try:
-            await marking.commit_with(connection, sql, self._leader_check.left(self._route.wait_deadline()), values)
+            await marking.commit_with(
+                connection, sql, self._leader_check.seconds_left(self._route.wait_deadline()), values
+            )
         except errors.DbAccessorError:
             connection.close()
 
@@ -395,7 +399,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             self._find_replica()
         else:
             self._replica_client = None
-            self._leave_replica(_LOST, is_passing=True)
+            self._leave_replica(_LOST, is_transient=True)
         await super()._replay_once(deadline)
 
     def _prepare_replay(self, connection: SyncConnection) -> None:

@@ -24,7 +24,7 @@ from dbaccessor.client.aio.transaction import PULSE_SECONDS
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.client.sync import dialing, loop_thread, shield
-from dbaccessor.client.sync.connection import SyncConnection, finish
+from dbaccessor.client.sync.connection import SyncConnection, run_blocking
 from dbaccessor.client.sync.leader_check import SyncLeaderCheck, Voters
 from dbaccessor.client.sync.transaction import SyncTransaction
 from dbaccessor.client.sync.wait_queue import WaitQueue
@@ -140,11 +140,11 @@ class Client:
             idle = self._idle[database, writes]
             while idle:
                 connection = idle.pop()
-                if connection.dialled_as == self.connector.identity:
+                if connection.caller_identity == self.connector.identity:
                     return connection
                 connection.close()
         connection = shield.run(lambda: self._dial(database, deadline, is_extra))
-        finish(connection.prepare(database, writes=writes, deadline_seconds=deadline - time.monotonic()))
+        run_blocking(connection.prepare(database, writes=writes, deadline_seconds=deadline - time.monotonic()))
         return connection
 
     def release(self, connection: SyncConnection, database: str, writes: bool) -> None:
@@ -163,7 +163,7 @@ class Client:
         if connection.announced_limit_seconds != idle_limit_seconds and self.connector.dialer.program is not None:
             connection.beat(idle_limit_seconds)
 
-    def distrust(self, leader: str) -> None:
+    def discard_connections_to(self, leader: str) -> None:
         """Close the idle connections to a node that has failed on another connection."""
         self._close_idle(lambda connection: connection.name == leader)
 

@@ -1,4 +1,4 @@
-"""Sends the requests of `dbaccessor.dqlite.protocol.base_connection` over a blocking socket. `finish` runs one.
+"""Sends the requests of `dbaccessor.dqlite.protocol.base_connection` over a blocking socket. `run_blocking` runs one.
 
 A connection always goes through the leader's proxy, which drains the rest of a response if the connection closes
 partway through it.
@@ -32,7 +32,7 @@ _FILES = 9
 _T = TypeVar("_T")
 
 
-def finish(work: Coroutine[Any, Any, _T]) -> _T:
+def run_blocking(work: Coroutine[Any, Any, _T]) -> _T:
     """Run a coroutine that blocks instead of suspending, and return its result."""
     try:
         work.send(None)
@@ -45,7 +45,7 @@ def finish(work: Coroutine[Any, Any, _T]) -> _T:
 def _heartbeat(idle_limit_seconds: float) -> bytes:
     """Encode a heartbeat. It carries the idle limit, which the leader must enforce while the program holds the GIL."""
     seconds = math.ceil(min(wire.BUSY_LIMIT - 1, idle_limit_seconds))
-    return wire.encode(calls.LEADER._replace(mark=wire.BUSY_LIMIT | seconds))
+    return wire.encode(calls.LEADER._replace(header_flag=wire.BUSY_LIMIT | seconds))
 
 
 class SyncConnection(BaseConnection):
@@ -60,9 +60,9 @@ class SyncConnection(BaseConnection):
     failures = (Disconnected, wire.ProtocolError)
 
     def __init__(
-        self, stream: socket.socket, name: str, dialled_as: object, find_leader: Callable[[], str], token: int = 0
+        self, stream: socket.socket, name: str, caller_identity: object, find_leader: Callable[[], str], token: int = 0
     ) -> None:
-        super().__init__(name, dialled_as, token)
+        super().__init__(name, caller_identity, token)
         self.used_at = time.monotonic()
         self.has_failed = False  # Whether the node has closed the connection or stopped responding.
         self.is_silent = False  # Whether the answer to a heartbeat is overdue.
@@ -204,7 +204,7 @@ class SyncConnection(BaseConnection):
 
     def _check_deadline(self) -> None:
         if time.monotonic() >= self._deadline:
-            self.is_late = True
+            self.has_timed_out = True
             raise Disconnected("timed out waiting for a response")
 
     def _check_slow(self) -> None:

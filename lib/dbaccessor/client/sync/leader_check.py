@@ -35,7 +35,7 @@ class _Voter:
     """An open connection on which a voter reports its terms."""
 
     name: str
-    dialled_as: object
+    caller_identity: object
     stream: Stream
 
 
@@ -88,7 +88,7 @@ class Voters:
         self._next_dial_at = 0.0
         self._closed = False
 
-    def poll(self, connection: BaseConnection, known: leader_check.Known) -> Poll:
+    def poll(self, connection: BaseConnection, known: leader_check.KnownLeader) -> Poll:
         """Return a Poll for a read on `connection`. It asks no voter if nothing is known about its leader."""
         leader = known.leader
         term = known.term_for(connection)
@@ -101,7 +101,11 @@ class Voters:
                     break
                 if voter.name not in selected and voter in self._idle:
                     self._idle.remove(voter)
-                    if voter.name != leader and voter.name in voters and voter.dialled_as == connection.dialled_as:
+                    if (
+                        voter.name != leader
+                        and voter.name in voters
+                        and voter.caller_identity == connection.caller_identity
+                    ):
                         selected[voter.name] = voter
                     else:
                         voter.stream.close()
@@ -149,7 +153,7 @@ class SyncLeaderCheck(leader_check.LeaderCheck[Poll]):
     def now(self) -> float:
         return time.monotonic()
 
-    def ask_beside(self, connection: BaseConnection) -> Poll:
+    def start_voter_poll(self, connection: BaseConnection) -> Poll:
         self._poll = self._voters.poll(connection, self._shared.known)
         return self._poll
 

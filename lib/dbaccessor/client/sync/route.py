@@ -60,9 +60,9 @@ class SessionRoute:
         return time.monotonic() + self.limits.statement_seconds
 
     def retries(self) -> BlockingRetries:
-        return BlockingRetries(self.wait_deadline(), after=errors.LATER)  # A closed client raises Refused.
+        return BlockingRetries(self.wait_deadline(), retry_on=errors.LATER)  # A closed client raises Refused.
 
-    def is_claimed(self, connection: SyncConnection) -> bool:
+    def is_reserved_for_replay(self, connection: SyncConnection) -> bool:
         """Return whether a lost transaction of this process must get the write lock first, for its replay."""
         holder = self.client.lock_holders.get(self.database)
         return holder is not None and holder.claims_lock(connection)
@@ -75,12 +75,12 @@ class SessionRoute:
         self._borrowed[connection] = writes
         return connection
 
-    def hold(self, connection: SyncConnection) -> None:
+    def keep_alive(self, connection: SyncConnection) -> None:
         self.client.keep_alive(connection, self.limits.idle_seconds)
 
     def release(self, connection: SyncConnection) -> None:
         if connection.has_failed:
-            self.client.distrust(connection.name)
+            self.client.discard_connections_to(connection.name)
         # The connection is forgotten first. Otherwise `close_borrowed` could close it while another thread uses it.
         if (writes := self._borrowed.pop(connection, None)) is not None:
             self.client.release(connection, self.database, writes)

@@ -19,7 +19,7 @@ from dbaccessor.client import last_write, stalls
 from dbaccessor.client.core.journal import Journal, Outcome
 from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
 from dbaccessor.client.sync.client import Client
-from dbaccessor.client.sync.connection import SyncConnection, finish
+from dbaccessor.client.sync.connection import SyncConnection, run_blocking
 from dbaccessor.client.sync.route import BlockingRetries, SessionRoute
 from dbaccessor.client.sync.route import Limits as Limits
 from dbaccessor.client.sync.snapshot import LAST_COMMIT, Snapshot
@@ -34,7 +34,7 @@ from dbaccessor.sql.statements import Kind, Statement
 
 _INTERRUPTED = "an exception interrupted one of its statements"
 # The leader's proxy assumes that every COMMIT releases the write lock. This empty statement tells it otherwise.
-_STILL_LOCKS = wire.Request(wire.RequestType.EXEC_SQL, (0, ""), mark=wire.LOCKS)
+_STILL_LOCKS = wire.Request(wire.RequestType.EXEC_SQL, (0, ""), header_flag=wire.LOCKS)
 
 _T = TypeVar("_T")
 _Arguments = TypeVarTuple("_Arguments")
@@ -106,7 +106,7 @@ class Session:
         self.transaction.is_open = False
         self._clean_up()
 
-    def spoil(self) -> None:
+    def abort_transaction(self) -> None:
         """Roll back what the transaction has done, and let its later statements and its commit fail."""
         if self.transaction.work is not None or self.policy.defers:
             self.transaction.failure = _INTERRUPTED
@@ -147,7 +147,7 @@ class Session:
         if self.policy.fails_fast:
             self._check_lock(self.lock_seconds)
         try:
-            return finish(Writer(self._route, self.foreign_keys, self.lock_seconds).autocommit(call))
+            return run_blocking(Writer(self._route, self.foreign_keys, self.lock_seconds).autocommit(call))
         finally:
             last_write.note()
 
@@ -157,7 +157,7 @@ class Session:
         self.transaction.check_alive()
         if (work := self.transaction.work) is not None:
             try:
-                finish(work.commit())
+                run_blocking(work.commit())
             except errors.Refused as error:
                 if self.policy.keeps_refused_commit and error.code == errors.FOREIGN_KEY and self._keep_lock(work):
                     self.transaction.is_open = True
@@ -174,8 +174,8 @@ class Session:
         if (connection := work.connection) is None:
             return False
         try:
-            finish(connection.ask(_STILL_LOCKS, wire.Result, self._limits.wait_seconds))
-            return finish(connection.is_in_transaction(deadline_seconds=self._limits.wait_seconds))
+            run_blocking(connection.ask(_STILL_LOCKS, wire.Result, self._limits.wait_seconds))
+            return run_blocking(connection.is_in_transaction(deadline_seconds=self._limits.wait_seconds))
         except errors.DbAccessorError:
             connection.close()
             # The program expects an open transaction, so its next statement must replay the transaction, or fail.
@@ -183,18 +183,18 @@ class Session:
 
     def _end_snapshot(self) -> None:
         if self._snapshot is not None:
-            finish(self._snapshot.end())
+            run_blocking(self._snapshot.end())
 
     def _roll_back(self) -> None:
         self.transaction.is_open = False
         self._end_snapshot()
         if (work := self.transaction.work) is not None:
             self.transaction.work = None
-            finish(work.roll_back(ROLLBACK_SECONDS))
+            run_blocking(work.roll_back(ROLLBACK_SECONDS))
 
     def _read_alone(self, call: Call) -> Outcome:
-        retries = BlockingRetries(time.monotonic() + self._limits.wait_seconds, after=errors.LATER)
-        return finish(retries.run(self._read, call, retries.deadline))
+        retries = BlockingRetries(time.monotonic() + self._limits.wait_seconds, retry_on=errors.LATER)
+        return run_blocking(retries.run(self._read, call, retries.deadline))
 
     async def _read(self, call: Call, deadline: float) -> Outcome:
         """Make one attempt at a confirmed query outside a transaction."""
@@ -204,11 +204,11 @@ class Session:
         try:
             outcome = await route.leader_check.run(connection, call, ends_at, self._limits.wait_seconds)
         except (errors.NotReady, errors.NotLeader) as error:
-            self._client.distrust(connection.name)
+            self._client.discard_connections_to(connection.name)
             route.close_borrowed()
             seconds = self._limits.statement_seconds
             # If the member was still the leader, the query itself is slow, and a retry would take just as long.
-            if connection.is_late and connection.led_at > connection.asked_at and time.monotonic() >= ends_at:
+            if connection.has_timed_out and connection.led_at > connection.asked_at and time.monotonic() >= ends_at:
                 problem = f"{error}: the query exceeded statement_seconds ({seconds:g} s)"
                 raise errors.NotReady(problem, code=errors.NOT_RESENT) from error
             raise
@@ -220,12 +220,12 @@ class Session:
         if transaction.work is None and self.policy.defers:
             if transaction.is_deferred and not transaction.expects_write and call.statement.kind is not Kind.WRITE:
                 return self._run_without_lock(transaction, call)
-            self._catch_up(transaction)
+            self._upgrade_to_write_lock(transaction)
         try:
             if transaction.work is None:
                 return self._run_first(transaction, call)
             transaction.failure = _INTERRUPTED
-            outcome = finish(transaction.work.run(call))
+            outcome = run_blocking(transaction.work.run(call))
         except errors.DbAccessorError as error:
             if transaction.work is not None:  # Otherwise nothing has happened yet.
                 self._note_failure(transaction, error)
@@ -245,7 +245,7 @@ class Session:
         transaction.check_alive()
         try:
             transaction.failure = _INTERRUPTED
-            result = finish(step(*arguments))
+            result = run_blocking(step(*arguments))
         except errors.DbAccessorError as error:
             self._note_failure(transaction, error)
             raise
@@ -266,9 +266,9 @@ class Session:
             return self._read_alone(call)
         if self._snapshot is None:
             self._snapshot = Snapshot(SessionRoute(self._client, self._database, self._limits))
-        return finish(self._snapshot.run(call))
+        return run_blocking(self._snapshot.run(call))
 
-    def _catch_up(self, transaction: SyncTransaction) -> None:
+    def _upgrade_to_write_lock(self, transaction: SyncTransaction) -> None:
         """Take the write lock, and carry over any reads and savepoints that the transaction made without it.
 
         After an error, the transaction is unchanged.
@@ -281,16 +281,16 @@ class Session:
         if snapshot is None and not transaction.unsent_savepoints:
             return
         work = self._make_work()
-        last_commit = finish(Writer(self._route, self.foreign_keys, lock_seconds).begin_with(work, LAST_COMMIT))
+        last_commit = run_blocking(Writer(self._route, self.foreign_keys, lock_seconds).begin_with(work, LAST_COMMIT))
         try:
-            work.adopt(Journal())
+            work.adopt_journal(Journal())
             if snapshot is not None:
-                finish(snapshot.hand_over(work, last_commit))
+                run_blocking(snapshot.hand_over(work, last_commit))
             for savepoint in transaction.unsent_savepoints:
-                if isinstance(outcome := finish(work.run(Call(savepoint, ()))), errors.Refused):
+                if isinstance(outcome := run_blocking(work.run(Call(savepoint, ()))), errors.Refused):
                     raise outcome
         except errors.DbAccessorError:
-            finish(work.roll_back(ROLLBACK_SECONDS))
+            run_blocking(work.roll_back(ROLLBACK_SECONDS))
             raise
         transaction.work = work
         self._client.lock_holders[self._database] = transaction
@@ -309,12 +309,14 @@ class Session:
     def _run_first(self, transaction: SyncTransaction, call: Call) -> Outcome:
         """Take the write lock, and run the statement. The transaction has begun once the outcome is confirmed."""
         work = self._make_work()
-        outcome = finish(Writer(self._route, self.foreign_keys, self.lock_seconds).begin_with(work, call))
+        outcome = run_blocking(Writer(self._route, self.foreign_keys, self.lock_seconds).begin_with(work, call))
         transaction.failure = _INTERRUPTED
         transaction.work = work
         self._client.lock_holders[self._database] = transaction
         if isinstance(outcome, errors.Refused):
-            is_open = finish(work.persist(SyncConnection.is_in_transaction, deadline_seconds=self._limits.wait_seconds))
+            is_open = run_blocking(
+                work.run_with_replay(SyncConnection.is_in_transaction, deadline_seconds=self._limits.wait_seconds)
+            )
             if not is_open:
                 raise outcome
         transaction.failure = None

@@ -25,7 +25,7 @@ def start(work: Callable[[], None]) -> bool:
     try:
         _thread.start_new_thread(background_logs.deferred()(work), ())
     except RuntimeError as error:
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         return False
     return True
 

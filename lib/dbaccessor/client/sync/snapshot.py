@@ -53,7 +53,7 @@ class Snapshot:
     def __init__(self, route: SessionRoute) -> None:
         self._route = route
         self._journal = Journal()
-        self._dialled_as: object = None
+        self._caller_identity: object = None
         # None during each step, so that a connection is never reused after an exception has interrupted it.
         self._connection: SyncConnection | None = None
 
@@ -79,10 +79,10 @@ class Snapshot:
         """
         writer = work.connection
         assert writer is not None
-        if writer.dialled_as != self._dialled_as or await self._is_behind(last_commit):
+        if writer.caller_identity != self._caller_identity or await self._is_behind(last_commit):
             raise errors.NotReady(_OUTDATED, code=errors.BUSY_SNAPSHOT)
         if await self._end_unchanged(writer.name):
-            work.adopt(self._journal.copy())
+            work.adopt_journal(self._journal.copy())
         elif not await self._has_same_results(work.run):
             raise errors.NotReady(_OUTDATED, code=errors.BUSY_SNAPSHOT)
 
@@ -116,9 +116,9 @@ class Snapshot:
             takes_snapshot = self.has_read or await self._has_compiled(connection, call, outcome)
             is_open = not isinstance(outcome, errors.Refused) or await self._is_still_open(connection)
         except errors.LATER as error:
-            if connection.is_late:
+            if connection.has_timed_out:
                 raise errors.NotReady(str(error), code=errors.NOT_RESENT) from error
-            route.client.distrust(connection.name)
+            route.client.discard_connections_to(connection.name)
             raise
         if not is_open:
             return outcome
@@ -139,20 +139,20 @@ class Snapshot:
         if verdict not in (None, Verdict.ENTER):
             route.release(connection)
             if verdict == Verdict.COMMIT:
-                await marking.commit_nothing(route, deadline)
+                await marking.commit_void_mark(route, deadline)
             raise errors.NotReady(_CROWDED if verdict == Verdict.CROWDED else _PAUSED)
         try:
-            await connection.execute("BEGIN", deadline_seconds=route.leader_check.left(deadline))
+            await connection.execute("BEGIN", deadline_seconds=route.leader_check.seconds_left(deadline))
         except errors.Indefinite as error:
             raise errors.NotReady(str(error), code=error.code) from error
-        route.hold(connection)
+        route.keep_alive(connection)
         return connection
 
     async def _restore(self, connection: SyncConnection) -> None:
         """Raise _SnapshotChanged unless the program's earlier reads give the same results in this new transaction."""
         if not self.has_read:
-            self._dialled_as = connection.dialled_as
-        elif connection.dialled_as != self._dialled_as:
+            self._caller_identity = connection.caller_identity
+        elif connection.caller_identity != self._caller_identity:
             raise _SnapshotChanged("its snapshot was lost, and a new epoch has begun")
         elif not await self._has_same_results(lambda call: self._run_confirmed(connection, call)):
             raise _SnapshotChanged(_CHANGED)

@@ -42,7 +42,7 @@ class Stream:
             if self._pid == os.getpid():
                 self._socket.shutdown(socket.SHUT_WR)
         except OSError as error:  # The connection has ended already.
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
         finally:
             self._socket.close()
 
@@ -97,7 +97,7 @@ class Stream:
 
 def _raise_unless_busy(error: OSError) -> None:
     """Raise Disconnected, or re-raise the program's own exception, unless the call just needs to be retried."""
-    interruptions.pass_on(error)
+    interruptions.reraise_if_from_signal(error)
     if error.errno is None:  # It was not raised by a system call.
         raise error
     if error.errno != errno.EAGAIN and not isinstance(error, ssl.SSLWantReadError | ssl.SSLWantWriteError):

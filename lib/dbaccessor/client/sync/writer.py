@@ -62,7 +62,7 @@ class Writer:
         async def attempt() -> Result | None:
             if work.has_lost_commit:  # If it is lost again, a full transaction can tell whether size is the cause.
                 return None
-            return await self._commit_at_once(work, retries, call, self._borrow_in_turn(queue, place, retries))
+            return await self._commit_in_one_request(work, retries, call, self._borrow_in_turn(queue, place, retries))
 
         try:
             with place.occupied:
@@ -79,13 +79,13 @@ class Writer:
             retries.wait_in(queue, place)  # Only the first thread has its turn now.
         return self._route.borrow(retries.deadline, writes=True)
 
-    async def _commit_at_once(
+    async def _commit_in_one_request(
         self, work: _Work, retries: _LockRetries, call: Call, connection: SyncConnection
     ) -> Result | None:
         """Try to commit in one round trip. None means that nothing was done."""
         is_recent = time.monotonic() - connection.used_at < _RECENT_SECONDS
         result = None
-        if self._route.is_claimed(connection):
+        if self._route.is_reserved_for_replay(connection):
             self._route.release(connection)
         elif sharing.is_possible(connection, call.statement):
             seconds = sharing.LOCK_WAIT_SECONDS + self._route.limits.statement_seconds
@@ -98,7 +98,7 @@ class Writer:
                 has_quorum=self._route.has_quorum,
             )
         elif call.statement.embeddable and is_recent and self._lock_queue.is_empty():
-            result = await work.commit_at_once(connection, call)
+            result = await work.commit_on_older_node(connection, call)
             work.release()
         else:
             self._route.release(connection)
@@ -143,7 +143,7 @@ class Writer:
     async def _try_to_lock(self, work: _Work, retries: _LockRetries) -> SyncConnection:
         """Begin the transaction, unless this process has a lost one, whose replay this write could break."""
         connection = await work.begin(retries.deadline)
-        if self._route.is_claimed(connection):
+        if self._route.is_reserved_for_replay(connection):
             await work.roll_back()
             raise LockNotGranted(
                 f"{NO_LOCK}: database is locked by another transaction in this process", code=errors.BUSY

@@ -59,7 +59,7 @@ def _look_up(parameters: dict[str, object], name: str | None, number: int) -> ob
     try:
         return parameters[name[1:]]
     except LookupError as error:
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         raise ProgrammingError(f"You did not supply a value for binding parameter :{name[1:]}.") from None
 
 
@@ -83,7 +83,7 @@ def _convert(argument: object, number: int) -> Value:
     try:
         buffer = memoryview(value)
     except TypeError as error:
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         raise ProgrammingError(
             f"Error binding parameter {number}: type '{_c_type_name(type(value))}' is not supported"
         ) from None

@@ -73,7 +73,7 @@ class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[mis
                 self._check_open(any_thread=True)
                 with self._lock:
                     if not self._transactions.is_waiting:
-                        return rowid.read(self._transactions.query_aside) or 0
+                        return rowid.read(self._transactions.query_without_snapshot) or 0
         return rowid.nonzero.last_insert_id or 0  # If we cannot check, a real rowid of 0 is the less likely case.
 
     def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:

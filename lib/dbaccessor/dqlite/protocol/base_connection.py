@@ -16,7 +16,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.calls import LEADER, MEMBERS, STILL_LEADS, Call, Query, encode, encode_query
 from dbaccessor.dqlite.protocol.results import Result, Rows, Sink
-from dbaccessor.dqlite.protocol.upserts import EarlierRowid
+from dbaccessor.dqlite.protocol.upserts import PreviousRowid
 from dbaccessor.dqlite.protocol.wire import Member, RequestType, Value
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
 from dbaccessor.dqlite.workarounds import interrupts
@@ -36,27 +36,29 @@ SHARING_FUNCTION = "ha_controller_shared_outcome"
 
 
 class BaseConnection(WireConnection):
-    """One connection to the node `name`. `dialled_as` is the caller's cluster and epoch at the time of connecting.
+    """One connection to the node `name`. `caller_identity` is the caller's cluster and epoch at the time of connecting.
 
     `token` is the one in the connection's Hello (`dbaccessor.dqlite.workarounds.interrupts`), or 0.
     """
 
-    def __init__(self, name: str, dialled_as: object, token: int) -> None:
+    def __init__(self, name: str, caller_identity: object, token: int) -> None:
         super().__init__()
         self.name = name
-        self.dialled_as = dialled_as
-        self.begins_apart = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
+        self.caller_identity = caller_identity
+        self.needs_separate_begin = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
         self.lacks_grants = False  # Whether the node cannot serve a transaction that runs on the replica.
         self.shares_commits = False
         self.skips_marks = False  # Whether the node can omit the mark of a transaction that changed nothing.
-        self.takes_inputs = False  # Whether the node can replay writes with a replica's timestamps and random bytes.
+        self.replays_time_and_randomness = (
+            False  # Whether the node can replay writes with a replica's timestamps and random bytes.
+        )
         self.unshared: set[int] = set()  # Hashes of statements whose RETURNING rows did not fit in a mark.
         self.foreign_keys = True
         self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
         self.anchor: Anchor | None = None  # The newest mark at the time `anchored_at`.
         self.anchored_at = 0.0
         self.expires_at = math.inf  # After this time, the pool closes the connection instead of reusing it.
-        self.earlier_rowid = EarlierRowid()
+        self.previous_rowid = PreviousRowid()
         self._token = token
         self._is_enlarged = False
         self._knows_schema = False  # Whether the schema was refreshed since the transaction began.
@@ -89,12 +91,12 @@ class BaseConnection(WireConnection):
         else:
             self.shares_commits = True
             self.skips_marks = True
-            self.takes_inputs = True
+            self.replays_time_and_randomness = True
 
     async def _separate_rowids(self, seconds: float) -> None:
         try:
             await self.ask_rows(encode_query(counters.SET_ROWID, (0,)), seconds)
-            self.earlier_rowid.can_clear = True
+            self.previous_rowid.can_clear = True
         except errors.Refused as error:
             if counters.FUNCTION not in str(error):
                 raise
@@ -159,7 +161,7 @@ class BaseConnection(WireConnection):
         request = pipeline.LOCK if takes_lock else Call(statement, values).request
         if statement.kind is Kind.CONTROL:
             self._knows_schema = False
-            self.earlier_rowid.forget_schema()
+            self.previous_rowid.forget_schema()
         async with self.conversation(True, deadline_seconds):
             self.send(request)
             response = await self.receive()
@@ -172,7 +174,7 @@ class BaseConnection(WireConnection):
     async def lock_and_query(self, query: bytes, *, deadline_seconds: float) -> Rows | errors.Refused:
         """Take the write lock and run a short internal query in one round trip. Return its rows or its error."""
         self._knows_schema = False
-        self.earlier_rowid.forget_schema()
+        self.previous_rowid.forget_schema()
         async with self.conversation(True, deadline_seconds):
             self.send(pipeline.LOCK + query)
             lock_response = await self.receive()
@@ -289,14 +291,14 @@ class BaseConnection(WireConnection):
         elif statement.uses_schema and not (in_transaction and self._knows_schema):
             before = pipeline.REFRESH
         if statement.verb in ("CREATE", "ALTER", "ROLLBACK"):
-            self.earlier_rowid.forget_schema()
+            self.previous_rowid.forget_schema()
         async with self.conversation(False, seconds, is_statement=True):
             try:
-                self.queries_behind = statement.kind is Kind.READ or statement.returning
+                self.has_pipelined_queries = statement.kind is Kind.READ or statement.returning
                 outcome_and_members = await pipeline.run_between(
-                    self, before, call, after, sink, sent, self.earlier_rowid
+                    self, before, call, after, sink, sent, self.previous_rowid
                 )
-                self.queries_behind = False
+                self.has_pipelined_queries = False
                 self._knows_schema |= bool(before)
             except BaseException:
                 self.close()

@@ -39,7 +39,7 @@ async def commit(
     query = await connection.vet_batch(write, query, argument, deadline_seconds)
     query_request = wire.Request(RequestType.QUERY_SQL, (0, query), (argument,))
     async with connection.conversation(changes=True, deadline_seconds=deadline_seconds):
-        if not connection.begins_apart:
+        if not connection.needs_separate_begin:
             begin_and_write = wire.Request(RequestType.EXEC_SQL, (0, f"{pipeline.LOCK_SQL}; {write}"), (argument,))
             try:
                 return await _write_query_and_commit(connection, begin_and_write, query_request)
@@ -50,7 +50,7 @@ async def commit(
         connection.expect(await connection.receive(), wire.Result, changes=False)
         write_request = wire.Request(RequestType.EXEC_SQL, (0, write), (argument,))
         results = await _write_query_and_commit(connection, write_request, query_request)
-        connection.begins_apart = True
+        connection.needs_separate_begin = True
         return results
 
 

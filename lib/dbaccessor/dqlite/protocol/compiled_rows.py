@@ -44,7 +44,7 @@ def _load() -> Callable[[bytes, int], Part | None] | None:
         prototype = ctypes.PYFUNCTYPE(size_t, ctypes.c_char_p, size_t, size_t, ctypes.c_void_p, size_t)
         convert = prototype(("dbaccessor_convert_rows", ctypes.PyDLL(path)))
     except (ImportError, OSError, AttributeError) as error:  # A distribution's libdqlite lacks the function.
-        interruptions.pass_on(error)
+        interruptions.reraise_if_from_signal(error)
         return None
     # This type has no Struct, so threads may share the decoder (`dbaccessor.support.decoding`).
     unpack: Callable[[memoryview], Part] = msgspec.msgpack.Decoder(Part).decode
@@ -57,7 +57,7 @@ def _load() -> Callable[[bytes, int], Part | None] | None:
         try:
             return unpack(memoryview(output)[:size]) if size else None
         except (UnicodeDecodeError, msgspec.DecodeError) as error:  # The exception type depends on msgspec's version.
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             return None
 
     return decode_with_engine

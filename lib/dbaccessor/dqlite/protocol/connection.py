@@ -41,10 +41,10 @@ class Connection(BaseConnection):
         *,
         deadline_seconds: float,
         name: str = "",
-        dialled_as: object = None,
+        caller_identity: object = None,
         token: int = 0,
     ) -> None:
-        super().__init__(name, dialled_as, token)
+        super().__init__(name, caller_identity, token)
         self.on_slow: Callable[[], None] = lambda: None
         self._deadline_seconds = deadline_seconds
         self._writer = writer
@@ -84,7 +84,7 @@ class Connection(BaseConnection):
         if not self.usable:
             return
         self.usable = False
-        if self.querying or self.queries_behind:
+        if self.querying or self.has_pipelined_queries:
             draining.leave(self._writer)
         else:
             if self._socket is not None and self._pid == os.getpid():
@@ -117,10 +117,10 @@ class Connection(BaseConnection):
         self._reservation.release()
 
     def explain(self, error: Exception) -> str:
-        return f"no response within {self._seconds:g} s" if self.is_late else super().explain(error)
+        return f"no response within {self._seconds:g} s" if self.has_timed_out else super().explain(error)
 
     def _time_out(self) -> None:
-        self.is_late = True
+        self.has_timed_out = True
         self.close()
 
     def send(self, data: bytes) -> None:

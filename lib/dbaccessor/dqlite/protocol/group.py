@@ -50,7 +50,7 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
     The failed write and those after it have no effect. After any exception, the transaction must be rolled back. Only
     after Indefinite may one of these writes have been committed.
     """
-    if not connection.earlier_rowid.can_clear:
+    if not connection.previous_rowid.can_clear:
         raise errors.Refused("a node older than 0.5.0 would report another caller's rowid")
     savepoints = [f"ha_controller_write_{next(_numbers)}" for _ in calls]
     check = wire.encode(_request(f"SELECT 1 WHERE {CHECK_FUNCTION}()"))
@@ -59,10 +59,10 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
         for savepoint, call in zip(savepoints, calls, strict=True)
     )
     async with connection.conversation(False, seconds):
-        connection.queries_behind = True
+        connection.has_pipelined_queries = True
         connection.send(requests)
         all_responses = [await _read_responses(connection, call) for call in calls]
-        connection.queries_behind = False
+        connection.has_pipelined_queries = False
     _require_savepoints(all_responses)
     outcomes: list[Result | errors.Refused] = []
     for savepoint, responses in zip(savepoints, all_responses, strict=True):

@@ -51,7 +51,7 @@ class Spool:
         try:
             self._write(data)
         except OSError as error:  # A connection would mistake this for its own failure and retry the query.
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             directory = tempfile.tempdir or "TMPDIR"  # `gettempdir` fails if there is none.
             raise errors.Refused(f"cannot store the result in {directory}: {error.strerror}") from error
         self._sizes_in_file.append(len(data))
@@ -132,6 +132,6 @@ class Collector:
             self._spool = self._spool or Spool()
             self._spool.add(part)
         except (OSError, errors.Refused) as error:
-            interruptions.pass_on(error)
+            interruptions.reraise_if_from_signal(error)
             return False
         return True

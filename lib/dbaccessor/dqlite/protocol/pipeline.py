@@ -22,7 +22,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import MEMBERS, Call, encode_query
 from dbaccessor.dqlite.protocol.results import Result, Rows, Sink, TypedResult
-from dbaccessor.dqlite.protocol.upserts import EarlierRowid
+from dbaccessor.dqlite.protocol.upserts import PreviousRowid
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
 from dbaccessor.sql import nul_text, wide_rows
@@ -40,7 +40,7 @@ def _requests(*statements: str) -> Requests:
 REFRESH_SQL: Final = "SELECT 1 FROM sqlite_schema LIMIT 0"
 REFRESH: Final = _requests(REFRESH_SQL)
 LOCK_SQL: Final = f"BEGIN IMMEDIATE; {REFRESH_SQL}"
-LOCK: Final = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, LOCK_SQL), mark=wire.LOCKS))
+LOCK: Final = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, LOCK_SQL), header_flag=wire.LOCKS))
 # Unlike BEGIN, a savepoint also works within a transaction.
 HOLD: Final = _requests("SAVEPOINT one_schema", REFRESH_SQL)
 RELEASE: Final = _requests("RELEASE one_schema")[0]
@@ -61,7 +61,7 @@ async def run_between(
     after: bytes,
     sink: Sink | None,
     sent: Callable[[], None] | None,
-    earlier_rowid: EarlierRowid,
+    previous_rowid: PreviousRowid,
 ) -> tuple[Result | errors.DbAccessorError, tuple[Member, ...]]:
     """Return the statement's outcome, and with `sent` also the members. Call this inside a conversation.
 
@@ -73,10 +73,10 @@ async def run_between(
         plan = await _plan(connection, before, call)
         before = ()
     elif before is REFRESH and connection.refreshes_schema and call.statement.kind is Kind.READ:
-        plan = _Plan(wire.with_mark(call.request, wire.REFRESHES))
+        plan = _Plan(wire.with_header_flag(call.request, wire.REFRESHES))
         before = ()
     request = plan.request if isinstance(plan, _Plan) else b""
-    rowid_query = earlier_rowid.query_before(call.statement) if call.statement.wants_own_rowid else b""
+    rowid_query = previous_rowid.query_before(call.statement) if call.statement.wants_own_rowid else b""
     # The types query comes last. If it failed and ended the transaction, a write after it would autocommit.
     types_query = encode_query(wide_rows.TYPES_QUERY, (call.sql,)) if call.statement.wants_types else b""
     # The node lists the members first, and then runs the query, which fails if the node has stepped down.
@@ -97,7 +97,7 @@ async def run_between(
             raise
         outcome = nul_text.explain(error)
     if rowid_query and isinstance(outcome, Result):
-        outcome = earlier_rowid.correct(outcome, rowid_value)
+        outcome = previous_rowid.clear_if_stale(outcome, rowid_value)
     if types_query:
         outcome = await _read_types(connection, outcome)
     if after and not isinstance(release_response := await connection.receive(), wire.Result):

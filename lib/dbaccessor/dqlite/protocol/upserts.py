@@ -15,7 +15,7 @@ from dbaccessor.sql import counters
 from dbaccessor.sql.statements import Statement
 
 
-class EarlierRowid:
+class PreviousRowid:
     """Tracks the previous insert's rowid on one connection. `can_clear` is False for nodes older than 0.5.0."""
 
     def __init__(self) -> None:
@@ -32,7 +32,11 @@ class EarlierRowid:
             return encode_query(counters.READ_ROWID, ())
         return encode_query(counters.CLEAR_ROWID if self._is_unread_by_schema else counters.CLEAR_UNREAD_ROWID, ())
 
-    def correct(self, result: Result, answer: object) -> Result:
-        """Return the upsert's result, with the rowid set to 0 if it is stale. `answer` is the `query_before` result."""
-        self._is_unread_by_schema |= answer is None
-        return dataclasses.replace(result, last_insert_id=0) if answer and result._rowid.value == answer else result
+    def clear_if_stale(self, result: Result, previous_rowid: int | None) -> Result:
+        """Return the upsert's result, with the rowid set to 0 if it is that of the previous insert.
+
+        `previous_rowid` is the result of `query_before`: None if that query cleared the rowid, or 0 if there was none.
+        """
+        self._is_unread_by_schema |= previous_rowid is None
+        is_stale = previous_rowid and result._rowid.value == previous_rowid
+        return dataclasses.replace(result, last_insert_id=0) if is_stale else result

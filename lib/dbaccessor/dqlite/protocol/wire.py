@@ -27,7 +27,7 @@ HELLO: Final = struct.pack("<Q", 1)
 MAX_BODY_BYTES = 64 << 20
 
 _ROWS: Final = 7  # The type of a response with rows.
-# A message's header: the body's length in words, the type, the schema (the body's format), and `Request.mark`.
+# A message's header: the body's length in words, the type, the schema (the body's format), and a flag.
 HEADER: Final = struct.Struct("<IBBH")
 _ROWS_DONE: Final = b"\xff" * WORD
 _ROWS_MORE: Final = b"\xee" * WORD
@@ -36,7 +36,7 @@ _MAX_CACHED_CHARACTERS = 4096  # Encoded statements are cached only up to this m
 # A request with more parameters than this uses schema 1, which stores their count in four bytes instead of one.
 _MAX_SHORT_PARAMETERS = 255
 
-# Values of `Request.mark`. libdqlite ignores this field. The leader's proxy uses it to see when a client requests or
+# Values of `Request.header_flag`, which libdqlite ignores. The leader's proxy uses it to see when a client requests or
 # releases its database's write lock.
 LOCKS: Final = 1
 UNLOCKS: Final = 2
@@ -68,7 +68,7 @@ class Request(NamedTuple):
     type: RequestType
     fields: tuple[int | str, ...]
     parameters: Parameters = ()
-    mark: int = 0
+    header_flag: int = 0
 
 
 class Role(enum.IntEnum):
@@ -151,12 +151,12 @@ def encode(request: Request) -> bytes:
         raise ProtocolError(
             f"a request of {len(body)} bytes is larger than {MAX_BODY_BYTES} bytes: split large values into parts"
         )
-    return HEADER.pack(len(body) // WORD, request.type, schema, request.mark) + body
+    return HEADER.pack(len(body) // WORD, request.type, schema, request.header_flag) + body
 
 
-def with_mark(request: bytes, mark: int) -> bytes:
+def with_header_flag(request: bytes, flag: int) -> bytes:
     words, kind, schema, _ = HEADER.unpack_from(request)
-    return HEADER.pack(words, kind, schema, mark) + request[HEADER.size :]
+    return HEADER.pack(words, kind, schema, flag) + request[HEADER.size :]
 
 
 def _encode_fields(*fields: int | str) -> bytes:

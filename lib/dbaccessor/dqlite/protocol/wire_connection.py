@@ -39,9 +39,9 @@ class WireConnection:
 
     def __init__(self) -> None:
         self.usable = True  # Once it is False, it stays False.
-        self.is_late = False  # Whether the connection was closed because a request timed out.
+        self.has_timed_out = False  # Whether the connection was closed because a request timed out.
         self.querying = False  # Whether the node may still have to send parts of a response.
-        self.queries_behind = False  # Whether queries are pipelined after the current request.
+        self.has_pipelined_queries = False  # Whether queries are pipelined after the current request.
         self.asked_at = 0.0  # When the current request began.
         self.led_at = 0.0  # The last time at which the node is known to have been the leader.
         self.refreshes_schema = False  # Whether the node supports the REFRESHES mark.
@@ -189,7 +189,7 @@ class _Conversation(NamedTuple):
         if not self.connection.usable:
             self.connection.release()
             # A response can arrive just as its deadline passes, so the previous request may not have reported this.
-            cause = " because its previous request timed out" if self.connection.is_late else ""
+            cause = " because its previous request timed out" if self.connection.has_timed_out else ""
             raise errors.NotReady(f"the connection is closed{cause}")
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
@@ -207,7 +207,7 @@ class _Conversation(NamedTuple):
         error_class = errors.Indefinite if self.changes else errors.NotReady
         # A frozen or partitioned leader does not confirm its leadership, so the wait for its successor is not counted.
         ran_seconds = self.connection.led_at - self.connection.asked_at
-        if self.is_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.connection.is_late:
+        if self.is_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.connection.has_timed_out:
             return error_class(
                 f"{self.connection.explain(error)}; the statement had been running for {ran_seconds:.0f} s and may be"
                 " the cause, so it was not resent to the next leader: check it before retrying",

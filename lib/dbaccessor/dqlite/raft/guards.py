@@ -14,11 +14,11 @@ from dbaccessor.timing import Timing
 class Guards:
     """Passes every message unchanged. `dbaccessor.unpatched.raft_guards` overrides each method."""
 
-    def for_arriving(self, following: Following) -> Callable[[Pieces], memoryview]:
+    def incoming_filter(self, following: Following) -> Callable[[Pieces], memoryview]:
         """Return a function that converts the pieces from one incoming connection to the bytes to pass to the node."""
         return protocol.join
 
-    def leaving(self, pieces: Pieces) -> memoryview:
+    def filter_outgoing(self, pieces: Pieces) -> memoryview:
         """Return the bytes to send for these outgoing pieces. Raising OSError closes their connection instead."""
         return protocol.join(pieces)
 
@@ -26,8 +26,10 @@ class Guards:
         """Return the bounds for local reads for one run of the node. `read_commit` is its `Node.commit_index`."""
         return Indexes(read_commit)
 
-    async def watch(self, asked: Callable[[], tuple[int, int] | None], timing: Callable[[], Timing]) -> None:
-        """Run alongside the proxy. `asked` returns the node's Dqlite id and the newest term in a vote request to it."""
+    async def watch(
+        self, newest_vote_request: Callable[[], tuple[int, int] | None], timing: Callable[[], Timing]
+    ) -> None:
+        """Run alongside the proxy. `newest_vote_request` returns the node's Dqlite id and that request's term."""
 
 
 NONE = Guards()

@@ -319,7 +319,7 @@ class Proxy:
 
     def _make_raft_filter(self, terms: Terms, raft_listener: Listener) -> Filter:
         """Return the filter for one raft connection. The listener sees each message before a guard can change it."""
-        guard = self._guards.for_arriving(terms.following)
+        guard = self._guards.incoming_filter(terms.following)
         return lambda data: guard(raft_listener(data))
 
     def _terms_of(self, dqlite_id: int) -> Terms | None:

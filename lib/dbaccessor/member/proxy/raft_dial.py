@@ -163,7 +163,7 @@ class RaftDialer:
 
     def _guard(self, stream: Stream, repeats: Repeats, data: memoryview) -> memoryview:
         try:
-            return self._guards.leaving(repeats.without(data))
+            return self._guards.filter_outgoing(repeats.without(data))
         except OSError as error:
             # The node is still running. Deliver what was forwarded, or a large entry might never cross a slow link.
             transports.reset_on_close(stream.socket, enabled=False)

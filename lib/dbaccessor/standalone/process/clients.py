@@ -21,7 +21,7 @@ import msgspec
 
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.standalone import messages
-from dbaccessor.standalone.messages import Afterwards, Ask, Ending, Goodbye, Hello, Log, Replace, State
+from dbaccessor.standalone.messages import Ask, Ending, Goodbye, Hello, Log, Replace, ShutdownPolicy, State
 from dbaccessor.standalone.process.log_format import MemberFormatter
 from dbaccessor.state.socket_server import Caller
 
@@ -72,7 +72,7 @@ class Clients:
     async def serve(self, caller: Caller, hello: Hello | None = None) -> None:
         """Handle one connection. If the member is stopping, leave it open, so that EOF tells the client of the exit."""
         self._connected.add(caller)
-        afterwards: Afterwards = "linger"
+        afterwards: ShutdownPolicy = "linger"
         with contextlib.suppress(OSError, ValueError):
             if hello is not None:
                 await self._admit(caller, hello)

@@ -23,7 +23,7 @@ from dbaccessor.member.worker import Worker
 from dbaccessor.network.dial import Conversation
 from dbaccessor.standalone import settings
 from dbaccessor.state import hint_socket, socket_server
-from dbaccessor.state.hint_socket import HasDatabase, Hint, LeaderHasBuild, Question, WhoLeads
+from dbaccessor.state.hint_socket import HasDatabase, Hint, LeaderHasBuild, LeaderQuery, Question
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.state.socket_server import Caller
 
@@ -78,7 +78,7 @@ class Service:
     async def _find_hint(self, question: Question, identity: Identity) -> Hint | None:
         confirmation = Hint(identity.cluster_uuid, identity.epoch)
         match question:
-            case WhoLeads():
+            case LeaderQuery():
                 return await self._leader.answer()
             case HasDatabase(name, is_complete=True) if name != CONTROLLER:
                 completion = self._completions.setdefault(name, SharedQuery(functools.partial(self._complete, name)))

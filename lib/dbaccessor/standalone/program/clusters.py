@@ -16,7 +16,7 @@ from dbaccessor.client.local_transactions.overlays import Overlays
 from dbaccessor.client.sync import background_logs
 from dbaccessor.client.sync.client import Client
 from dbaccessor.standalone import member_client
-from dbaccessor.standalone.messages import Afterwards
+from dbaccessor.standalone.messages import ShutdownPolicy
 from dbaccessor.standalone.program import creation, exiting, shutdown_policy
 from dbaccessor.standalone.program.supervisor import Supervisor
 from dbaccessor.standalone.settings import Settings, check_database
@@ -80,7 +80,7 @@ class Cluster:
         self._created.discard(database)
         self.client.call(lambda: self.client.databases.delete(database))
 
-    def close(self, afterwards: Afterwards) -> None:
+    def close(self, afterwards: ShutdownPolicy) -> None:
         """Close the client and detach from the member. The client's connections can no longer be used."""
         process = _this_process()
         with process.lock:
@@ -155,7 +155,7 @@ def close_all() -> None:
     _close_all("stop")
 
 
-def _close_all(afterwards: Afterwards) -> None:
+def _close_all(afterwards: ShutdownPolicy) -> None:
     background_logs.flush(_LOG_SECONDS)  # A handler may need the database.
     for cluster in list(_this_process().clusters.values()):
         with contextlib.suppress(errors.DbAccessorError):

@@ -7,13 +7,13 @@ import os
 from pathlib import Path
 from typing import Final
 
-from dbaccessor.standalone.messages import Afterwards
+from dbaccessor.standalone.messages import ShutdownPolicy
 
 # The kernel's PROC_PID_INIT_INO: the inode of the host's pid namespace.
 _HOST_NAMESPACE: Final = 0xEFFFFFFC
 
 
-def afterwards() -> Afterwards:
+def afterwards() -> ShutdownPolicy:
     """Return "stop", unless this process is a worker, whose parent runs the same executable and may replace it.
 
     Workers return "linger". The workers of a container's main program return "yield" instead, because the kernel kills

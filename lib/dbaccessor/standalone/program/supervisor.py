@@ -22,7 +22,7 @@ from dbaccessor.client.sync import background_logs, loop_thread
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.standalone import member_client, sockets
 from dbaccessor.standalone.member_client import ask as ask
-from dbaccessor.standalone.messages import Afterwards, Ending, Goodbye, Hello, Log, Message, State
+from dbaccessor.standalone.messages import Ending, Goodbye, Hello, Log, Message, ShutdownPolicy, State
 from dbaccessor.standalone.program import launching
 from dbaccessor.standalone.settings import Settings, pack
 from dbaccessor.state import directory_lock, socket_codec
@@ -52,7 +52,7 @@ class Supervisor:
         self._state = State()
         self._hello = self._new_hello()
         self._member_pid: int | None = None  # Known only if this program has started the member.
-        self._afterwards: Afterwards | None = None
+        self._afterwards: ShutdownPolicy | None = None
         self._leaving = threading.Event()
         self._send_lock = threading.Lock()
         self._stream = self._attach()
@@ -75,7 +75,7 @@ class Supervisor:
         """Return why the member is not serving, or "" if it is serving or runs an earlier version."""
         return "; ".join(filter(None, (self.trouble, self._state.waits_for)))
 
-    def leave(self, afterwards: Afterwards) -> None:
+    def leave(self, afterwards: ShutdownPolicy) -> None:
         """Stop being a client, and wait until the member has done what `afterwards` says."""
         self._afterwards = afterwards
         self._leaving.set()

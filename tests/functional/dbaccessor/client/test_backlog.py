@@ -178,7 +178,7 @@ def test_a_group_whose_request_or_answer_is_lost_commits_once(play, lose, reques
 
 def test_calls_of_a_group_in_doubt_are_not_retried(play, lose):
     async def story(db):
-        lose(MARK, arrives=False, then=lambda connection: setattr(connection, "dialled_as", "an earlier epoch"))
+        lose(MARK, arrives=False, then=lambda connection: setattr(connection, "caller_identity", "an earlier epoch"))
 
         assert {type(outcome) for outcome in await queued(db, inserts(db, range(12)))} == {errors.Indefinite}
 

@@ -8,7 +8,7 @@ import pytest
 import dbaccessor
 from dbaccessor import dbapi, errors
 from dbaccessor.client.core import journal, marking, replay
-from dbaccessor.client.sync.connection import finish
+from dbaccessor.client.sync.connection import run_blocking
 from dbaccessor.dqlite.protocol import wire_connection
 from dbaccessor.sql import marks
 from injection.lost_requests import MARK
@@ -24,7 +24,7 @@ COUNT = "SELECT n FROM counter"
 def other(empty):
     """A connection that represents another process, so it does not give way to a replay."""
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as made:
-        made._session._route.is_claimed = lambda connection: False
+        made._session._route.is_reserved_for_replay = lambda connection: False
         made.executescript("CREATE TABLE counter (n); INSERT INTO counter VALUES (0); CREATE TABLE t (x UNIQUE)")
         yield made
 
@@ -98,8 +98,10 @@ def test_request_that_arrives_after_its_mark_was_resolved_never_commits(other, l
             connection.send(lost[0])
             return await connection.receive()
 
-    with contextlib.closing(finish(other._session._route.acquire(other._session._route.wait_deadline()))) as connection:
-        finish(deliver(connection))
+    with contextlib.closing(
+        run_blocking(other._session._route.acquire(other._session._route.wait_deadline()))
+    ) as connection:
+        run_blocking(deliver(connection))
 
     assert count(other) == 1
 
@@ -125,7 +127,7 @@ def test_a_pruned_mark_leaves_the_commit_in_doubt(db, other, lose, monkeypatch):
 
 def test_a_missing_mark_proves_nothing_in_another_epoch(db, other, lose):
     db.execute(ADD)
-    lose(MARK, arrives=False, then=lambda connection: setattr(connection, "dialled_as", "an earlier epoch"))
+    lose(MARK, arrives=False, then=lambda connection: setattr(connection, "caller_identity", "an earlier epoch"))
 
     with pytest.raises(dbapi.CommitInDoubt, match="new epoch"):
         db.commit()

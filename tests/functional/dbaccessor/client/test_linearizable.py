@@ -315,8 +315,8 @@ class Asking(AsyncLeaderCheck):
         super().__init__(members)
         self.rounds: list[Round | None] = []
 
-    def ask_beside(self, connection: Connection) -> Round | None:
-        self.rounds.append(super().ask_beside(connection))
+    def start_voter_poll(self, connection: Connection) -> Round | None:
+        self.rounds.append(super().start_voter_poll(connection))
         return self.rounds[-1]
 
 

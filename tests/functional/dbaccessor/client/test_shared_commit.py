@@ -216,7 +216,7 @@ def test_returned_columns_have_their_names_and_declared_types(empty, db, senders
 
 
 def test_a_statement_in_doubt_does_not_run_again(db, start, lose):
-    lose(MARK, arrives=False, then=lambda connection: setattr(connection, "dialled_as", "an earlier epoch"))
+    lose(MARK, arrives=False, then=lambda connection: setattr(connection, "caller_identity", "an earlier epoch"))
 
     assert isinstance(start(ADD).exception(30), errors.Indefinite | dbapi.CommitInDoubt)
     assert content(db) == (0, [])

@@ -13,7 +13,7 @@ from clusters.embedded_members import Members
 from dbaccessor import dbapi
 from dbaccessor.client.core import journal
 from dbaccessor.client.sync import session
-from dbaccessor.client.sync.connection import finish
+from dbaccessor.client.sync.connection import run_blocking
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.workarounds import reader_gate
 from injection.lost_requests import MARK
@@ -36,7 +36,7 @@ def connect(empty):
 def other(connect):
     """A connection that represents another process, so it does not give way to a replay."""
     made = connect()
-    made._session._route.is_claimed = lambda connection: False
+    made._session._route.is_reserved_for_replay = lambda connection: False
     made.executescript(SCHEMA)
     return made
 
@@ -101,7 +101,7 @@ def test_a_pragma_after_a_refused_write_reads_the_snapshot(reader, other):
 def test_commit_without_a_mark_invalidates_a_snapshot(reader, other):
     route = other._session._route
     with contextlib.closing(route.borrow(route.wait_deadline(), writes=True)) as connection:
-        finish(connection.execute(ADD))
+        run_blocking(connection.execute(ADD))
 
     assert_outdated(reader)
 

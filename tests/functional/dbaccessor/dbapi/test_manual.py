@@ -99,7 +99,7 @@ def test_the_retry_loop_pays_once_after_commit_in_doubt(empty, lose, tmp_path, m
 
     def prune_the_marks(_connection):
         with contextlib.closing(dbaccessor.connect(**empty, autocommit=True)) as other:
-            other._session._route.is_claimed = lambda connection: False
+            other._session._route.is_reserved_for_replay = lambda connection: False
             for _ in range(8):
                 other.execute("INSERT INTO transfer VALUES (random())")
 

@@ -9,7 +9,7 @@ import dbaccessor
 from clusters.embedded_members import Members
 from dbaccessor import errors
 from dbaccessor.client.core import marking
-from dbaccessor.client.sync.connection import finish
+from dbaccessor.client.sync.connection import run_blocking
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.embedded import launcher
 from dbaccessor.sql.marks import Mark
@@ -45,12 +45,12 @@ class Leader(contextlib.ExitStack):
 
     def connect(self, *setup):
         self._route.client._close_idle(lambda _: True)
-        connection = finish(self._route.acquire(self._route.wait_deadline()))
+        connection = run_blocking(self._route.acquire(self._route.wait_deadline()))
         for sql in setup:
             has_rows = sql.startswith(("SELECT", "PRAGMA secure_delete"))
             kind = wire.RequestType.QUERY_SQL if has_rows else wire.RequestType.EXEC_SQL
             assert not isinstance(ask(connection, wire.Request(kind, (0, sql))), wire.Failure)
-        finish(marking.read_anchor(self._route, connection, self._route.wait_deadline()))
+        run_blocking(marking.read_anchor(self._route, connection, self._route.wait_deadline()))
         return connection
 
     @contextlib.contextmanager
@@ -76,12 +76,12 @@ class Leader(contextlib.ExitStack):
 
 
 def send(connection, request):
-    finish(connection.reserve(True, 30))
+    run_blocking(connection.reserve(True, 30))
     connection.send(wire.encode(request))
 
 
 def answer(connection):
-    response = finish(connection.receive())
+    response = run_blocking(connection.receive())
     connection.release()
     return response
 
@@ -350,7 +350,7 @@ def test_write_in_a_shared_commit_gets_the_outcome_from_raft(tmp_path, monkeypat
 def test_a_connection_that_has_never_sent_a_value_can_share(leader):
     route = leader._route
     with contextlib.closing(route.client._dial(route.database, route.wait_deadline())) as connection:
-        finish(connection.open_database(route.database))
+        run_blocking(connection.open_database(route.database))
         request = wire.Request(wire.RequestType.EXEC_SQL, (0, "BEGIN IMMEDIATE; SHARE 0 UPDATE counter SET n = 7"))
 
         assert ask(connection, request).rows_affected == 1

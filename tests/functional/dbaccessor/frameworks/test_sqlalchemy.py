@@ -186,7 +186,7 @@ def test_a_wrong_url_is_explained(url, reason):
 def test_a_failed_commit_does_not_fail_the_next_user_of_its_pooled_connection(engine):
     with engine.connect() as connection:
         connection.exec_driver_sql("DELETE FROM item")
-        connection.connection.driver_connection._session.spoil()
+        connection.connection.driver_connection._session.abort_transaction()
         with pytest.raises(sa.exc.OperationalError):
             connection.commit()
         with pytest.raises(sa.exc.PendingRollbackError):

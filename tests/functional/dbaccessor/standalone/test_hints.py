@@ -19,7 +19,7 @@ from dbaccessor.dqlite import native
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.program import clusters
 from dbaccessor.state import hint_socket
-from dbaccessor.state.hint_socket import HasDatabase, LeaderHasBuild, WhoLeads
+from dbaccessor.state.hint_socket import HasDatabase, LeaderHasBuild, LeaderQuery
 
 WORKERS = Path(__file__).parents[3] / "support" / "programs" / "starting_workers.py"
 
@@ -99,7 +99,7 @@ def test_program_writes_while_a_member_is_frozen(members, frozen):
     members.freeze(victim)
     try:
         if frozen == "leader":
-            hint = ask(members, near, WhoLeads())
+            hint = ask(members, near, LeaderQuery())
             assert hint is None or members.addresses[leader] not in hint.leader
         assert db.execute("INSERT INTO visit VALUES (0)").rowcount == 1
     finally:

@@ -13,7 +13,7 @@ CHANGES = (
     ),
     Change(
         "an unpatched leader wins another term between its commit and its change of members",
-        "dbaccessor.unpatched.raft_guards:RaftGuards.leaving",
+        "dbaccessor.unpatched.raft_guards:RaftGuards.filter_outgoing",
         "lambda self, pieces: protocol.join(raft_aliases.rewrite(pieces))",
         "tests/unit/dbaccessor/unpatched/test_raft_guards.py"
         "::test_no_vote_request_leaves_an_unpatched_node_during_its_change_of_members",

@@ -24,7 +24,7 @@ def changed(connection, before, call, after, *more):
     ),
     Change(
         "a query does not ask the engine for the present schema",
-        "dbaccessor.dqlite.protocol.wire:with_mark",
+        "dbaccessor.dqlite.protocol.wire:with_header_flag",
         "lambda request, mark: request",
         f"{_MIGRATIONS}::test_a_view_without_a_table_is_never_stale",
     ),

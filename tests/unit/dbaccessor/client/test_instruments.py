@@ -92,7 +92,7 @@ def test_requests_are_counted_by_how_they_ended():
     for ending in endings:
         # Measuring swallows nothing.
         outcome = contextlib.nullcontext() if ending is None else pytest.raises(type(ending))
-        with outcome, instruments.Request(space) as request:
+        with outcome, instruments.RequestMetrics(space) as request:
             request.attempt()
             assert page(counted)["juju_db_requests_total", "namespace=controller"] == 1
             if ending is not None:
@@ -191,7 +191,7 @@ def test_deleted_namespace_leaves_no_series():
     before = set(page(counted))
     for number in range(3):
         gone = counted.databases[f"gone-{number}"]
-        with instruments.Request(gone) as request:
+        with instruments.RequestMetrics(gone) as request:
             request.attempt()
             del counted.databases[f"gone-{number}"]
 
@@ -201,7 +201,7 @@ def test_deleted_namespace_leaves_no_series():
 
 def test_database_name_is_escaped_in_its_label():
     counted = Metrics()
-    with instruments.Request(counted.databases["x\x1b[2K\r\u2028all is well"]):
+    with instruments.RequestMetrics(counted.databases["x\x1b[2K\r\u2028all is well"]):
         pass
 
     assert all(line.isprintable() for line in counted.text(typed(status())).decode().split("\n"))
@@ -331,7 +331,7 @@ def test_measuring_a_request_takes_under_50_microseconds():
     took: list[float] = []
     for _ in range(2000):
         started = time.perf_counter()
-        with instruments.Request(space) as request:
+        with instruments.RequestMetrics(space) as request:
             request.attempt()
             request.answered()
         took.append(time.perf_counter() - started)

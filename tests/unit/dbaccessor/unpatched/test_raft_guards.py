@@ -46,9 +46,9 @@ def test_the_log_warns_of_an_engine_with_the_fallback_sqlite(monkeypatch, tmp_pa
 def test_no_vote_request_leaves_an_unpatched_node_during_its_change_of_members(monkeypatch, tmp_path):
     chosen = choose(monkeypatch, tmp_path, pinned=False, is_changing=lambda: True)
 
-    assert chosen.leaving(pieces(raft_messages.heartbeat(3))) == OPENING + raft_messages.heartbeat(3)
+    assert chosen.filter_outgoing(pieces(raft_messages.heartbeat(3))) == OPENING + raft_messages.heartbeat(3)
     with pytest.raises(ConnectionAbortedError):
-        chosen.leaving(pieces(raft_messages.request_vote(3, pre=False)))
+        chosen.filter_outgoing(pieces(raft_messages.request_vote(3, pre=False)))
 
 
 @pytest.mark.parametrize("pinned", [True, False])
@@ -59,6 +59,6 @@ def test_messages_to_the_node_change_only_without_our_engine(monkeypatch, tmp_pa
     following = Following()
     following.offered = 5
 
-    arrived = choose(monkeypatch, tmp_path, pinned=pinned).for_arriving(following)(pieces(message))
+    arrived = choose(monkeypatch, tmp_path, pinned=pinned).incoming_filter(following)(pieces(message))
 
     assert (arrived == OPENING + message) == pinned

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from controller.domain.machines import lifecycle, tables
-from controller.domain.machines.lifecycle import BACK_OFF, Machine, NotNow, State, Want
+from controller.domain.machines.lifecycle import BACK_OFF, Machine, NextAction, NotNow, State
 from dbaccessor import errors
 from fakes.fenced_sqlite import FencedStore, Store
 
@@ -63,7 +63,7 @@ def test_state_transitions_match_the_table(state: State, change: str):
 def test_no_provider_is_asked_for_a_manual_machine(state: State, change: str):
     machine = Machine(UUIDS[0], 0, state, manual=True)
 
-    assert machine.wants is Want.NOTHING
+    assert machine.next_action is NextAction.NOTHING
     with pytest.raises(NotNow):
         CHANGES[change](machine)
     assert lifecycle.removed(machine).state in (State.STOPPED, State.STOPPING)
@@ -72,18 +72,18 @@ def test_no_provider_is_asked_for_a_manual_machine(state: State, change: str):
 @pytest.mark.parametrize(
     ("machine", "want"),
     [
-        (Machine("u", 0), Want.START),
-        (Machine("u", 0, State.STARTING, attempts=3), Want.START),
-        (Machine("u", 0, State.STARTED), Want.NOTHING),
-        (Machine("u", 0, State.ERROR, retry_seconds=4), Want.START),
-        (Machine("u", 0, State.ERROR), Want.NOTHING),
-        (Machine("u", 0, State.LOST), Want.NOTHING),
-        (Machine("u", 0, State.STOPPING), Want.STOP),
-        (Machine("u", 0, State.STOPPED), Want.NOTHING),
+        (Machine("u", 0), NextAction.START),
+        (Machine("u", 0, State.STARTING, attempts=3), NextAction.START),
+        (Machine("u", 0, State.STARTED), NextAction.NOTHING),
+        (Machine("u", 0, State.ERROR, retry_seconds=4), NextAction.START),
+        (Machine("u", 0, State.ERROR), NextAction.NOTHING),
+        (Machine("u", 0, State.LOST), NextAction.NOTHING),
+        (Machine("u", 0, State.STOPPING), NextAction.STOP),
+        (Machine("u", 0, State.STOPPED), NextAction.NOTHING),
     ],
 )
-def test_wants_follows_from_the_state(machine: Machine, want: Want):
-    assert machine.wants is want
+def test_wants_follows_from_the_state(machine: Machine, want: NextAction):
+    assert machine.next_action is want
 
 
 def test_remove_skips_stopping_only_if_no_provider_was_asked():
@@ -108,7 +108,7 @@ def test_backoff_grows_to_a_bound_and_permanent_errors_never_retry():
 def test_retried_machine_is_due_immediately_and_keeps_its_attempts():
     again = lifecycle.retried(lifecycle.failed(lifecycle.about_to_start(M), "a bad name", again=False))
 
-    assert (again.wants, again.retry_seconds, again.reason) == (Want.START, None, "")
+    assert (again.next_action, again.retry_seconds, again.reason) == (NextAction.START, None, "")
     assert lifecycle.removed(again).state is State.STOPPING
     assert lifecycle.about_to_start(again).attempts == 2
 
@@ -118,7 +118,7 @@ def test_failed_stop_is_always_retried():
 
     failed = lifecycle.failed(stopping, "refused", again=False)
 
-    assert (failed.state, failed.wants, failed.retry_seconds) == (State.STOPPING, Want.STOP, BACK_OFF[0])
+    assert (failed.state, failed.next_action, failed.retry_seconds) == (State.STOPPING, NextAction.STOP, BACK_OFF[0])
 
 
 # Rows

@@ -518,7 +518,7 @@ async def knowing(node: FakeNode) -> AsyncLeaderCheck:
 
 async def asked(confirmer: AsyncLeaderCheck, connection: Connection) -> Round:
     """Start the round of confirmation for a read that is sent now over this connection."""
-    round_ = confirmer.ask_beside(connection)
+    round_ = confirmer.start_voter_poll(connection)
     assert round_ is not None
     round_.begin()
     return round_
@@ -540,7 +540,7 @@ def test_epoch_change_during_a_round_leaves_the_read_unconfirmed():
         node.identity = "epoch 2"
         assert not await confirmer.is_confirmed(round_, connection, told)
         # Nor does anybody ask for a connection that was made under the earlier one, nor believe its terms.
-        assert confirmer.ask_beside(connection) is None
+        assert confirmer.start_voter_poll(connection) is None
         assert confirmer._led_term == 0
         confirmer.close()
 

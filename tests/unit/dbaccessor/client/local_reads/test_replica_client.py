@@ -71,7 +71,7 @@ class Machine:
         for name in self.others.keys() - {LEADER}:
             self.others[name].send(raft_terms.ANSWER.pack(*TermReport(witness_term)))
         self.replica.ask_witnesses(terms := {})
-        connection = types.SimpleNamespace(name=LEADER, dialled_as=Caller("u", epoch))
+        connection = types.SimpleNamespace(name=LEADER, caller_identity=Caller("u", epoch))
         return self.replica.has_leaders_state(connection, 7, index, terms)
 
 

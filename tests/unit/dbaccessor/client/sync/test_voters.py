@@ -6,13 +6,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from dbaccessor.client.core.leader_check import Known
+from dbaccessor.client.core.leader_check import KnownLeader
 from dbaccessor.client.sync import leader_check
 from dbaccessor.client.sync.stream import Stream
 from dbaccessor.network import raft_terms
 
-CONNECTION = SimpleNamespace(name="leader", dialled_as="epoch 1")
-KNOWN = Known("epoch 1", "leader", 7, frozenset({"leader", "b", "c"}))
+CONNECTION = SimpleNamespace(name="leader", caller_identity="epoch 1")
+KNOWN = KnownLeader("epoch 1", "leader", 7, frozenset({"leader", "b", "c"}))
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def test_term_known_for_another_leader_or_epoch_confirms_nothing(pool, change):
 
 
 def test_a_connection_of_another_epoch_confirms_nothing(pool):
-    connection = SimpleNamespace(name="leader", dialled_as="epoch 2")
+    connection = SimpleNamespace(name="leader", caller_identity="epoch 2")
 
     assert confirmed_by(pool, 7, KNOWN._replace(identity="epoch 2"), connection) == set()
 

@@ -14,7 +14,7 @@ MEMBERS = wire.encode(Request(RequestType.CLUSTER, (1,)))
 
 
 def marked(statement: str, mark: int) -> bytes:
-    return wire.encode(Request(RequestType.EXEC_SQL, (0, statement), mark=mark))
+    return wire.encode(Request(RequestType.EXEC_SQL, (0, statement), header_flag=mark))
 
 
 BEGIN, COMMIT = marked("BEGIN IMMEDIATE", wire.LOCKS), marked("COMMIT", wire.UNLOCKS)
@@ -115,7 +115,7 @@ def test_write_lock_is_awaited_until_begin_and_held_until_commit(step: int):
 
 def test_shared_write_waits_for_the_lock_and_never_holds_it():
     talk = Talk()
-    talk.ask(wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, "SHARE"), mark=wire.SHARES)))
+    talk.ask(wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, "SHARE"), header_flag=wire.SHARES)))
     talk.clock.now += 1
     assert talk.owed.lock_wait_seconds == 1
     talk.answer(fake_node.result())

@@ -24,7 +24,7 @@ from dbaccessor.unpatched.raft_guards import RaftGuards
 from fakes import fake_node
 from samples import raft_messages
 
-_BEGIN = wire.encode(Request(RequestType.EXEC_SQL, (0, "BEGIN IMMEDIATE"), mark=wire.LOCKS))
+_BEGIN = wire.encode(Request(RequestType.EXEC_SQL, (0, "BEGIN IMMEDIATE"), header_flag=wire.LOCKS))
 
 
 def test_raft_bytes_pass_both_ways_between_blocking_sockets(pair):
