@@ -151,7 +151,7 @@ def _install(
     try:
         chain = external_ca.chain(signed.certificate, authorities)
         external_ca.check(chain, request.key, now)
-    except external_ca.Unusable as error:
+    except external_ca.UnusableCertificate as error:
         if isinstance(error, external_ca.NoRoot) or (tls_relation.root(charm) and str(error) == "cannot be read"):
             hint = f"provide the root certificate as PEM: juju config {charm.app.name} {options.ROOT_CA}=@FILE"
         return f"the certificate issued by {answers.app} {error}; {hint}"
@@ -161,7 +161,7 @@ def _install(
     valid_until = chain.certificate.not_valid_after_utc
     header = Header(source, digest(request.request), valid_until - (valid_until - valid_from) / 3, valid_until)
     text = "".join((chain.pem, link.certificate, *pki.chain, request.key))
-    if reason := external_ca.refusal(text, "".join(pki.trusted)):
+    if reason := external_ca.verification_error(text, "".join(pki.trusted)):
         return (
             "python-libjuju and other clients that trust the cluster's CA would reject the certificate from"
             f" {answers.app}: {reason}; {hint}"

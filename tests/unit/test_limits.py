@@ -82,9 +82,9 @@ def test_a_request_to_the_control_socket_has_up_to_4_mib():
 
 
 def test_a_password_has_up_to_1024_characters():
-    assert passwords.matches("é" * 1024, passwords.hashed("é" * 1024))
-    with pytest.raises(passwords.Unsuitable, match="1024"):
-        passwords.hashed("é" * 1025)
+    assert passwords.matches("é" * 1024, passwords.hash_password("é" * 1024))
+    with pytest.raises(passwords.InvalidPassword, match="1024"):
+        passwords.hash_password("é" * 1025)
 
 
 def test_a_registration_string_has_up_to_65536_characters_and_1_mib_unpacked():

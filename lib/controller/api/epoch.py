@@ -11,7 +11,7 @@ from __future__ import annotations
 from dbaccessor.epoch import Epoch
 
 
-def text_of(epoch: Epoch) -> str:
+def render(epoch: Epoch) -> str:
     return f"{epoch.number}:{epoch.tag}"
 
 
@@ -28,7 +28,7 @@ def is_newer(known: Epoch | None, offered: Epoch | None) -> bool:
     return _number(offered) > _number(known)
 
 
-def why_refused(known: Epoch | None, offered: Epoch | None) -> str | None:
+def reason_to_reject(known: Epoch | None, offered: Epoch | None) -> str | None:
     """Return why a controller that offers this epoch must not be used, or None if it may be used."""
     if known == offered or is_newer(known, offered) or not _number(known):
         return None

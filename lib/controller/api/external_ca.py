@@ -22,11 +22,11 @@ from dbaccessor.network.tls.openssl import load_chain
 from dbaccessor.support.text import pem
 
 
-class Unusable(ValueError):
+class UnusableCertificate(ValueError):
     """The API cannot use the certificate. The message continues a sentence that begins with "the certificate"."""
 
 
-class NoRoot(Unusable):
+class NoRoot(UnusableCertificate):
     """The chain does not end in a self-signed certificate."""
 
 
@@ -54,7 +54,7 @@ def request(names: Iterable[str]) -> tuple[str, str]:
 
 
 def chain(certificate: str, authorities: Iterable[str]) -> Chain:
-    """Build the chain from the certificate up to its root CA. Raises Unusable.
+    """Build the chain from the certificate up to its root CA. Raises UnusableCertificate.
 
     Each string may hold several certificates, in any order.
     """
@@ -62,7 +62,7 @@ def chain(certificate: str, authorities: Iterable[str]) -> Chain:
     candidates = [*bundle, *(ca for text in authorities for ca in _load(text))]
     leaf = next((c for c in bundle if not any(o != c and signing.is_issued_by(o, c) for o in bundle)), None)
     if leaf is None:
-        raise Unusable("cannot be read")
+        raise UnusableCertificate("cannot be read")
     # A CA may appear twice, self-signed and cross-signed. Prefer the one that ends the chain.
     candidates.sort(key=lambda c: c.issuer != c.subject)
     path = [leaf]
@@ -72,26 +72,28 @@ def chain(certificate: str, authorities: Iterable[str]) -> Chain:
             raise NoRoot("does not include its root CA certificate")
         path.append(issuer)
     if len(path) == 1:
-        raise Unusable("is not signed by a CA")
+        raise UnusableCertificate("is not signed by a CA")
     return Chain(leaf, tuple(path[1:-1]), path[-1])
 
 
 def check(found: Chain, key: str, now: datetime.datetime) -> None:
     """Raise Unusable if the certificate is for another key, or if any certificate in the chain is not valid now."""
     if serialization.load_pem_private_key(key.encode(), None).public_key() != found.certificate.public_key():
-        raise Unusable("does not match the private key")
+        raise UnusableCertificate("does not match the private key")
     clock = f"and the local clock shows {now:%Y-%m-%d %H:%M} UTC"
     for certificate in (found.certificate, *found.between, found.root):
         subject = "" if certificate is found.certificate else "has a CA certificate that "
         if now < certificate.not_valid_before_utc:
-            raise Unusable(
+            raise UnusableCertificate(
                 f"{subject}is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M} UTC, {clock}"
             )
         if now >= certificate.not_valid_after_utc:
-            raise Unusable(f"{subject}expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC, {clock}")
+            raise UnusableCertificate(
+                f"{subject}expired at {certificate.not_valid_after_utc:%Y-%m-%d %H:%M} UTC, {clock}"
+            )
 
 
-def refusal(shown: str, trusted: str) -> str | None:
+def verification_error(shown: str, trusted: str) -> str | None:
     """Return why OpenSSL would reject a server with the certificates and key in `shown`, or None if it would not.
 
     `trusted` holds the CA certificates that the client trusts.
@@ -116,7 +118,7 @@ def refusal(shown: str, trusted: str) -> str | None:
 
 
 def _load(text: str) -> list[x509.Certificate]:
-    """Parse PEM certificates, which may additionally be base64-encoded. Raises Unusable."""
+    """Parse PEM certificates, which may additionally be base64-encoded. Raises UnusableCertificate."""
     try:
         data = pem.clean(text).encode() if "-----" in text else base64.b64decode(text)
         certificates = x509.load_pem_x509_certificates(data) if text.strip() else []
@@ -124,7 +126,7 @@ def _load(text: str) -> list[x509.Certificate]:
             # These fields are parsed lazily, so access them now to detect errors.
             _ = certificate.subject, certificate.issuer, certificate.extensions, certificate.public_key()
     except Exception as error:  # cryptography's errors have no common base.
-        raise Unusable("cannot be read") from error
+        raise UnusableCertificate("cannot be read") from error
     return certificates
 
 

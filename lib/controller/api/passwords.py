@@ -25,20 +25,20 @@ _MAX_CHARACTERS = 1024
 SHORT = 8
 
 
-class Unsuitable(ValueError):
+class InvalidPassword(ValueError):
     """The password is not accepted. The message says why."""
 
 
 def check(password: str) -> None:
     """Raise Unsuitable if this password is empty or too long."""
     if not password:
-        raise Unsuitable("the password is empty")
+        raise InvalidPassword("the password is empty")
     if len(password) > _MAX_CHARACTERS:
-        raise Unsuitable(f"the password is longer than {_MAX_CHARACTERS} characters")
+        raise InvalidPassword(f"the password is longer than {_MAX_CHARACTERS} characters")
 
 
-def hashed(password: str) -> str:
-    """Return the hash of a person's password. Call this on a thread: it takes time and memory. Raises Unsuitable."""
+def hash_password(password: str) -> str:
+    """Return the hash of a person's password. This is slow, so call it on a thread. Raises InvalidPassword."""
     check(password)
     salt = os.urandom(_SALT_BYTES)
     digest = _scrypt(password, salt, _LOG2_N, _R, _P)
@@ -68,12 +68,12 @@ def new_secret() -> str:
     return secrets.token_urlsafe(16)
 
 
-def hashed_secret(secret: str) -> str:
+def hash_secret(secret: str) -> str:
     return "sha256$" + hashlib.sha256(secret.encode()).hexdigest()
 
 
 def secret_matches(secret: str, kept: str | None) -> bool:
-    return kept is not None and hmac.compare_digest(hashed_secret(secret).encode(), kept.encode())
+    return kept is not None and hmac.compare_digest(hash_secret(secret).encode(), kept.encode())
 
 
 def _scrypt(password: str, salt: bytes, log2_n: int, r: int, p: int) -> bytes:

@@ -34,11 +34,11 @@ class NoQuorum(errors.NotReady):
 async def require(status: AskStatus) -> None:
     """Raise NoQuorum if this controller has stopped serving because the cluster has no quorum."""
     current = await status()
-    if current.state != "serving" and (remedy := remedy_in(current)):
+    if current.state != "serving" and (remedy := find_remedy(current)):
         raise NoQuorum(remedy)
 
 
-async def answer(query: Awaitable[_T], status: AskStatus, *, changes: bool = False) -> _T:
+async def await_query(query: Awaitable[_T], status: AskStatus, *, changes: bool = False) -> _T:
     """Return the result of a query, or raise NoQuorum as soon as it is clear that the database cannot respond.
 
     If `changes` is true, the query is a write. Then raise Indefinite instead, because the write may have happened.
@@ -49,7 +49,7 @@ async def answer(query: Awaitable[_T], status: AskStatus, *, changes: bool = Fal
     try:
         while not (await asyncio.wait([task], timeout=_POLL_SECONDS))[0]:
             await require(status)
-            if loop.time() >= election_deadline and (remedy := remedy_in(await status())):
+            if loop.time() >= election_deadline and (remedy := find_remedy(await status())):
                 raise NoQuorum(remedy)
         return task.result()
     except NoQuorum as error:
@@ -61,7 +61,7 @@ async def answer(query: Awaitable[_T], status: AskStatus, *, changes: bool = Fal
         await asyncio.gather(task, return_exceptions=True)
 
 
-def remedy_in(status: Status) -> str | None:
+def find_remedy(status: Status) -> str | None:
     """Return what the operator must do to restore the quorum, or None if the status does not report its loss. Pure."""
     if status.cluster is None or status.cluster.health != "no-quorum":
         return None

@@ -181,7 +181,7 @@ class ApiServer:
         self._require_server()
         details = await self._details.present()
         secret = passwords.new_secret()
-        await store(passwords.hashed_secret(secret), _REGISTRATION_SECONDS)
+        await store(passwords.hash_secret(secret), _REGISTRATION_SECONDS)
         invitation = Registration(
             user=user,
             secret=secret,

@@ -114,7 +114,7 @@ class Logins:
         """Set the password of a user who has a one-time secret. Raises RPCError and DbAccessorError."""
         await quorum.require(self._status)
         password_hash = await self.hashed(asked.password, address)
-        if not await self._domain.users.register(asked.user, passwords.hashed_secret(asked.secret), password_hash):
+        if not await self._domain.users.register(asked.user, passwords.hash_secret(asked.secret), password_hash):
             self.attempts.failed("", source_of(address), _now())
             log.info("denied a registration as %s from %s", plain(asked.user, 80), address)
             raise RPCError(
@@ -127,14 +127,14 @@ class Logins:
         """Validate a new password and return its hash. Raises RPCError."""
         try:
             passwords.check(password)
-        except passwords.Unsuitable as error:
+        except passwords.InvalidPassword as error:
             raise RPCError(str(error), messages.NOT_VALID) from error
         async with self._turn_to_hash(source_of(address)):
-            return await asyncio.to_thread(passwords.hashed, password)
+            return await asyncio.to_thread(passwords.hash_password, password)
 
     async def _authenticate_user(self, name: str, password: str, source: str) -> Identity | None:
         self._check_rate_limit(name, source)
-        user = await quorum.answer(self._domain.users.user(name), self._status)
+        user = await quorum.await_query(self._domain.users.user(name), self._status)
         identity = None if user is None else identity_of(user)
         stored_hash = None if identity is None else identity.secret_hash
         return identity if await self._matches(password, stored_hash, name, source) else None

@@ -89,8 +89,8 @@ class UserStore:
         if APPLICATION.fullmatch(user) is None:
             raise errors.Refused(f"{user!r} is not a valid application user name, such as wordpress@relation")
         try:
-            password_hash = await asyncio.to_thread(passwords.hashed, password)
-        except passwords.Unsuitable as error:
+            password_hash = await asyncio.to_thread(passwords.hash_password, password)
+        except passwords.InvalidPassword as error:
             raise errors.Refused(str(error)) from error
 
         async def change(tx: Transaction) -> User:

@@ -22,7 +22,7 @@ class Attempt:
 
 
 @dataclass(frozen=True)
-class Held:
+class HeldLease:
     """A lease that this process holds. `number` counts the claims that this process made before this one."""
 
     row: Row

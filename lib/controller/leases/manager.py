@@ -132,7 +132,7 @@ class Manager:
         try:
             async with self._lock_key(key, deadline):
                 held = self._renewer.held.get(key)
-                if held is not None and not self._renewer.end_if_over(held):
+                if held is not None and not self._renewer.end_if_expired(held):
                     self._renewer.counters["extensions"] += 1
                     return held.responsibility
                 async with retry.in_time(deadline, f"a worker that ran under {key} has not stopped yet"):
@@ -154,7 +154,7 @@ class Manager:
         async with self._lock_key(key, deadline):
             held = self._renewer.held.get(key)
             if held is not None:
-                await self._renewer.leave(held, "it was released", self.timing.claim_seconds)
+                await self._renewer.release(held, "it was released", self.timing.claim_seconds)
 
     def give_up(self, responsibility: Responsibility) -> None:
         """End this responsibility now. The lease is freed in the background, once its workers have stopped."""
@@ -234,7 +234,11 @@ class Manager:
             "losses": dict(self._renewer.losses),
             "lookups": dict(self._observer.lookups),
             "take-overs": self._takeovers.report(),
-            **({} if self._renewer.least_left is None else {"least-seconds-left": round(self._renewer.least_left, 3)}),
+            **(
+                {}
+                if self._renewer.min_seconds_left is None
+                else {"least-seconds-left": round(self._renewer.min_seconds_left, 3)}
+            ),
             "leases": [
                 self._report_row(row) for row in sorted(self._observer.observed.rows(), key=lambda row: row.key)
             ],
@@ -308,7 +312,7 @@ class Manager:
         return Attempt(row, self._clock.boottime())
 
     def _record_row(self, key: Key, row: Row | None) -> None:
-        self._observer.observed.note(key, row, self._clock.monotonic())
+        self._observer.observed.record_row(key, row, self._clock.monotonic())
 
     def _check_running(self) -> None:
         if self._ended:
@@ -328,7 +332,7 @@ class Manager:
             self._takeovers.add(self._clock.monotonic() - unchanged_since)
         if self._ended:
             # `run` released all leases when it stopped, but this one was granted afterwards. Release it too.
-            await self._renewer.leave(held, _STOP_REASON, self.timing.stop_seconds)
+            await self._renewer.release(held, _STOP_REASON, self.timing.stop_seconds)
             return None
         return responsibility if responsibility.seconds_left > 0 else None
 
@@ -381,7 +385,7 @@ class Manager:
 
     async def _stop(self) -> None:
         try:
-            await self._renewer.leave_all(_STOP_REASON, self.timing.stop_seconds)
+            await self._renewer.release_all(_STOP_REASON, self.timing.stop_seconds)
         except errors.DbAccessorError as error:
             log.info("cannot free this controller's remaining leases, so they will be left to expire: %s", error)
 
@@ -395,6 +399,6 @@ class Manager:
             "token": str(row.token),
             "since": row.since,
             "duration-seconds": row.duration_seconds,
-            "late-renewals": self._observer.observed.late(row),
+            "late-renewals": self._observer.observed.late_renewals(row),
             **({} if held is None else {"held-here-seconds": round(held.responsibility.seconds_left, 3)}),
         }

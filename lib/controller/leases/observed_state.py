@@ -60,7 +60,7 @@ class ObservedState:
             self.mark = 0
             self.complete = False
 
-    def take(self, changes: Changes, now: float) -> None:
+    def record_changes(self, changes: Changes, now: float) -> None:
         """Record the leases and heartbeats that a query returned at the time `now`.
 
         An unchanged row keeps the time at which it was first seen. If the result covers the whole table, forget the
@@ -80,7 +80,7 @@ class ObservedState:
         self._late = {heartbeat.incarnation: heartbeat.late for heartbeat in changes.heartbeats}
         self.mark = changes.mark
 
-    def note(self, key: Key, row: Row | None, now: float) -> None:
+    def record_row(self, key: Key, row: Row | None, now: float) -> None:
         """Record the row that a request to claim or free the lease returned at `now`. None means there is no row."""
         if row is None:
             self._observations.pop(key, None)
@@ -90,7 +90,7 @@ class ObservedState:
 
     def _note_row(self, row: Row, now: float) -> None:
         observation = self._observations.get(row.key)
-        if observation is None or not row.is_state_of(observation.row):
+        if observation is None or not row.is_unchanged_from(observation.row):
             self._observations[row.key] = _Observation(row, now)
             (self._local_keys.add if row.incarnation == self._incarnation else self._local_keys.discard)(row.key)
 
@@ -116,7 +116,7 @@ class ObservedState:
             return []
         return [self._observations[key].row for key in self._local_keys.difference(but) if key in self._observations]
 
-    def late(self, row: Row) -> int:
+    def late_renewals(self, row: Row) -> int:
         """Return how many renewals of the row's holder were late.
 
         The first release counts them in the lease's row. Later releases count them in the heartbeat.

@@ -145,7 +145,7 @@ class Observer:
     async def _poll(self) -> None:
         requests = list(self._poll_requests)
         epoch = self._epoch()
-        claim_count = self._renewer.claimed
+        claim_count = self._renewer.claim_count
         self.observed.set_epoch(epoch)
         seconds = max(1.0, self._timing.failover_seconds)
         mark = self.observed.mark if self._clock.monotonic() < self._full_read_due else 0
@@ -159,8 +159,8 @@ class Observer:
             self.lookups["failed"] += 1
             self.problem = "the cluster's epoch changed while the leases were being read"
             return
-        self.observed.take(changes, self._clock.monotonic())
-        self._renewer.compare(claim_count, changes)
+        self.observed.record_changes(changes, self._clock.monotonic())
+        self._renewer.detect_lost_leases(claim_count, changes)
         self.polled_at = self._clock.monotonic()
         self.problem = ""
         if changes.rows or changes.complete:

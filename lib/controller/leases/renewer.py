@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Final
 
 from controller.leases.clock import Clock
-from controller.leases.holder_state import Attempt, HeartbeatCounter, Held
+from controller.leases.holder_state import Attempt, HeartbeatCounter, HeldLease
 from controller.leases.lease import Key
 from controller.leases.responsible import LATE, Responsibility
 from controller.leases.store import Changes, Heartbeat, LeaseStore, Row
@@ -50,11 +50,11 @@ class Renewer:
         timing: Timing,
         clock: Clock,
     ) -> None:
-        self.held: dict[Key, Held] = {}
+        self.held: dict[Key, HeldLease] = {}
         self.counters: Counter[str] = Counter()
         self.losses = Counter(dict.fromkeys(LOSSES, 0))
         # The shortest time that a lease had left when it was renewed. It shows how close a lease came to being lost.
-        self.least_left: float | None = None
+        self.min_seconds_left: float | None = None
         self._store = store
         self._incarnation = incarnation
         self._is_current = is_current
@@ -72,7 +72,7 @@ class Renewer:
         # The shortest duration of a held lease, in seconds.
         self._shortest_seconds = math.inf
         # The leases that have ended, for any reason, since `_drop_ended_leases` last ran.
-        self._ended: list[Held] = []
+        self._ended: list[HeldLease] = []
         self._wake = asyncio.Event()
 
     async def run(self) -> None:
@@ -80,9 +80,9 @@ class Renewer:
             group.create_task(self._send_heartbeats())
             group.create_task(self._watch_deadlines())
 
-    def grant(self, claim: Attempt, responsibility: Responsibility) -> Held:
+    def grant(self, claim: Attempt, responsibility: Responsibility) -> HeldLease:
         """Record that this process now holds the lease of the successful `claim`, and start renewing it."""
-        held = self.held[claim.row.key] = Held(claim.row, responsibility, self.claimed)
+        held = self.held[claim.row.key] = HeldLease(claim.row, responsibility, self.claim_count)
         seconds = claim.row.duration_seconds
         previous_renewal = self._renewed_at
         usable_seconds = seconds - self._timing.margin_seconds(seconds)
@@ -104,14 +104,14 @@ class Renewer:
         return held
 
     @property
-    def claimed(self) -> int:
+    def claim_count(self) -> int:
         """The number of leases that this process has claimed since it started."""
         return self.counters["claims"]
 
-    def compare(self, claimed: int, changes: Changes) -> None:
+    def detect_lost_leases(self, claimed: int, changes: Changes) -> None:
         """Treat a held lease as lost if `changes` shows that its row is free, or that it was claimed again.
 
-        `claimed` is the value of `self.claimed` when the query for `changes` was sent. Leases claimed later are
+        `claim_count` is the value of `self.claim_count` when the query for `changes` was sent. Leases claimed later are
         skipped, because `changes` may not show them yet. If the heartbeats were on time, only an operator can cause
         such a loss: by restoring older data, or by changing the rows.
         """
@@ -123,10 +123,10 @@ class Renewer:
                 continue
             if row is None or row.free:
                 self.lose(held, "its row was freed", "freed")
-            elif not row.is_of(held.row):
+            elif not row.is_same_claim(held.row):
                 self.lose(held, f"controller {row.holder} has taken over", "taken-over")
 
-    def lose(self, held: Held, why: str, kind: str) -> None:
+    def lose(self, held: HeldLease, why: str, kind: str) -> None:
         """End a lease in this process, and count it as lost. Its row stays unchanged. `kind` is one of LOSSES."""
         if held.responsibility.why_over not in ("", LATE):
             kind = "fenced"  # A FencedDatabase has ended the lease already: it found a later holder's token.
@@ -135,14 +135,14 @@ class Renewer:
             self.losses[kind] += 1
             log.warning("lease %s, token %s, was lost: %s", held.row.key, held.row.token, held.responsibility.why_over)
 
-    def end_if_over(self, held: Held) -> bool:
+    def end_if_expired(self, held: HeldLease) -> bool:
         """Return whether the lease has expired, and if so, end it in this process."""
         if held.responsibility.seconds_left > 0:
             return False
         self.lose(held, LATE, "late")
         return True
 
-    def end(self, held: Held, why: str) -> bool:
+    def end(self, held: HeldLease, why: str) -> bool:
         """End the lease in this process. Return False if it had already ended."""
         key = held.row.key
         held.responsibility.end(why)
@@ -171,7 +171,7 @@ class Renewer:
         """Return the seconds until another controller could take the lease if this process sent no more heartbeats."""
         return former.deadline + self._timing.margin_seconds(row.duration_seconds) - self._clock.boottime()
 
-    async def leave(self, held: Held, why: str, seconds: float) -> None:
+    async def release(self, held: HeldLease, why: str, seconds: float) -> None:
         """Release a lease: end it in this process, wait for its workers to stop, and then free its row.
 
         If a worker does not stop, the row is only freed once the lease has expired. Returns within `seconds`.
@@ -197,7 +197,7 @@ class Renewer:
         current: Row | None = row
         with retry.Doubt() as doubt:
             # Repeat until the row is free, or has another token because the lease was claimed again.
-            while current is not None and current.is_of(row):
+            while current is not None and current.is_same_claim(row):
                 freed_row = dataclasses.replace(
                     current,
                     holder="",
@@ -220,7 +220,7 @@ class Renewer:
                     await asyncio.sleep(_RETRY_SECONDS)
         log.info("lease %s, token %s, was released: %s", row.key, row.token, why)
 
-    async def leave_all(self, why: str, seconds: float) -> None:
+    async def release_all(self, why: str, seconds: float) -> None:
         """Release all of this process's leases together. A lease with running workers is freed when they stop.
 
         Returns within `seconds`. Raises DbAccessorError if it is not certain that all leases are free.
@@ -271,7 +271,9 @@ class Renewer:
         self.counters["late-renewals"] += sent_at > self._beat_at + self._interval
         remaining = self._earliest_end - self._clock.boottime()
         if 0 < remaining < math.inf:
-            self.least_left = remaining if self.least_left is None else min(self.least_left, remaining)
+            self.min_seconds_left = (
+                remaining if self.min_seconds_left is None else min(self.min_seconds_left, remaining)
+            )
         # First end any leases that have expired, for example while this process was paused. They must not be renewed,
         # because another controller may have claimed them before the heartbeat committed.
         self._drop_ended_leases()
@@ -292,7 +294,7 @@ class Renewer:
         self._ended = []
         is_overdue = self._earliest_end <= self._clock.boottime()
         for held in list(self.held.values()) if is_overdue else ended_leases:
-            self.end_if_over(held)
+            self.end_if_expired(held)
         if is_overdue or ended_leases:
             self._shortest_seconds = min((held.row.duration_seconds for held in self.held.values()), default=math.inf)
         if is_overdue:

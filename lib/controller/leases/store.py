@@ -132,13 +132,13 @@ class Row:
     def duration_seconds(self) -> float:
         return self.duration_ms / 1000
 
-    def is_of(self, other: Row) -> bool:
+    def is_same_claim(self, other: Row) -> bool:
         """Return whether both rows come from the same claim: the same process and the same token."""
         return (self.incarnation, self.token) == (other.incarnation, other.token)
 
-    def is_state_of(self, other: Row) -> bool:
+    def is_unchanged_from(self, other: Row) -> bool:
         """Return whether the row is unchanged from `other`: the same claim and the same number of renewals."""
-        return self.is_of(other) and self.renewals == other.renewals
+        return self.is_same_claim(other) and self.renewals == other.renewals
 
 
 @dataclass(frozen=True)

@@ -72,7 +72,7 @@ class FakeAgents:
         self.places: dict[str, str] = {}
 
     def give(self, tag: str, secret: str) -> None:
-        self.kept[tag] = passwords.hashed_secret(secret)
+        self.kept[tag] = passwords.hash_secret(secret)
 
     async def secret_hash(self, model_uuid: str, tag: str) -> str | None:
         return (await self.secret_hashes(model_uuid)).get(tag)
@@ -187,7 +187,7 @@ class Fakes:
 
 @functools.cache
 def _hashed(password: str) -> str:
-    return passwords.hashed(password)
+    return passwords.hash_password(password)
 
 
 def servers(*groups: list[str]) -> Servers:

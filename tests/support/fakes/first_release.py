@@ -127,7 +127,7 @@ class FormerManager:
         new = self._new(key, row, token, int(1000 * duration_seconds))
         sent = self._clock.boottime()
         now = await self._way.move_as_before(row, new, deadline_seconds=1.0)
-        if now is None or not now.is_state_of(new):
+        if now is None or not now.is_unchanged_from(new):
             raise errors.NotReady("another one was faster")
         mine = Responsibility(key, token, self._holder, self._incarnation, self._clock.boottime)
         self._hold(mine, new, sent)
@@ -151,11 +151,11 @@ class FormerManager:
             now = await self._way.move_as_before(row, new, deadline_seconds=1.0)
         except errors.DbAccessorError:
             return
-        if now is None or not now.is_of(row):
+        if now is None or not now.is_same_claim(row):
             mine.end("another one has taken over")
-        elif now.is_state_of(new) and self._held.get(key) == (row, mine):
+        elif now.is_unchanged_from(new) and self._held.get(key) == (row, mine):
             self._hold(mine, new, sent)
-        if key in self._held and now is not None and now.is_of(row):
+        if key in self._held and now is not None and now.is_same_claim(row):
             self._held[key] = now, mine
 
     def _new(self, key: Key, seen: Row | None, token: Token, duration_ms: int) -> Row:
@@ -168,7 +168,7 @@ class FormerManager:
 
     async def _poll(self) -> None:
         for row in await self._way.rows_as_before(deadline_seconds=1.0):
-            if row.key not in self._seen or not row.is_state_of(self._seen[row.key][0]):
+            if row.key not in self._seen or not row.is_unchanged_from(self._seen[row.key][0]):
                 self._seen[row.key] = row, self._clock.monotonic()
 
     def _may_claim(self, key: Key) -> bool:

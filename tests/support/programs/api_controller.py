@@ -64,7 +64,7 @@ class _Agents:
         if changed.exists():
             return changed.read_text()
         given = self._world[0].secrets.get(tag)
-        return None if given is None else passwords.hashed_secret(given)
+        return None if given is None else passwords.hash_secret(given)
 
     async def secret_hashes(self, model_uuid: str) -> dict[str, str]:
         return {tag: str(await self.secret_hash(model_uuid, tag)) for tag in self._world[0].secrets}

@@ -156,7 +156,7 @@ def with_passwords(conf: AgentConf, password: str, old: str) -> AgentConf:
 def with_epoch(conf: AgentConf, newest: Epoch) -> AgentConf:
     if conf.epoch == newest:
         return conf
-    return _with_changes(conf, {"values": {**conf.values, EPOCH: epoch.text_of(newest)}})
+    return _with_changes(conf, {"values": {**conf.values, EPOCH: epoch.render(newest)}})
 
 
 def with_authorities(conf: AgentConf, cacert: str) -> AgentConf:

@@ -145,7 +145,7 @@ class Caller:
             "address": str(current.connection.address),
             "controller-id": current.connection.controller_id,
             "since": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(current.since)),
-            "epoch": epoch.text_of(login_epoch) if login_epoch else "",
+            "epoch": epoch.render(login_epoch) if login_epoch else "",
         }
 
     async def _connect_and_log_in(self) -> Connected:
@@ -169,7 +169,7 @@ class Caller:
             except (DialError, Refusal, BadAgentConf):
                 raise error from None
         try:
-            await asyncio.to_thread(self._file.keep)
+            await asyncio.to_thread(self._file.save_last_good)
         except BaseException:
             await connected.connection.close()
             raise
@@ -190,7 +190,7 @@ class Caller:
                 lambda address: self._connect(address, conf),
                 discard=lambda connection: connection.close(),
                 pace=pace,
-                on_failure=lambda failure: self._failures.note(failure.address, loop.time()),
+                on_failure=lambda failure: self._failures.record(failure.address, loop.time()),
             )
         except DialError as error:
             busy = any(failure.kind in (Kind.SILENCE, Kind.CLOSED) for failure in error.failures)
@@ -202,12 +202,12 @@ class Caller:
         except BaseException as error:
             await connection.close()
             if isinstance(error, RequestFailed):
-                self._failures.note(address, loop.time())
+                self._failures.record(address, loop.time())
                 raise Refusal(f"{address}: {error}") from error
             if isinstance(error, Refusal):
-                self._failures.note(address, loop.time())
+                self._failures.record(address, loop.time())
             raise
-        self._failures.forgive(address)
+        self._failures.clear(address)
         return Connected(connection, login, time.time())
 
     async def _log_in(self, connection: Connection, conf: AgentConf, instead_of: AgentConf | None) -> LoginResult:
@@ -237,7 +237,7 @@ class Caller:
 
     async def _check_epoch(self, connection: Connection, login: LoginResult, conf: AgentConf) -> None:
         """Write a newer epoch to agent.conf. Raises Refusal if the epoch is older, or belongs to a rival cluster."""
-        if reason := epoch.why_refused(conf.epoch, login.epoch):
+        if reason := epoch.reason_to_reject(conf.epoch, login.epoch):
             raise Refusal(f"{connection.address}: {reason}")
         if login.epoch is not None and epoch.is_newer(conf.epoch, login.epoch):
             newest = login.epoch
@@ -279,7 +279,7 @@ class Caller:
         ]
         try:
             finished, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            self._failures.note(connection.address, asyncio.get_running_loop().time())
+            self._failures.record(connection.address, asyncio.get_running_loop().time())
             reason = next(iter(finished)).result()
             self._suggested = reason.partition(messages.MOVE_TO)[2]
             self._report_problem(f"{connection.address}: {reason}")

@@ -30,7 +30,7 @@ _POLL_SECONDS = 0.02
 
 
 class AgentConfFile:
-    """One agent.conf. Its methods do blocking I/O. Run `update` and `keep` in a thread: they also wait for a lock."""
+    """One agent.conf, with blocking I/O. Run `update` and `save_last_good` in a thread: they also wait for a lock."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -55,7 +55,7 @@ class AgentConfFile:
             raise BadAgentConf(f"{self.path}: {error}") from error
 
     def last_good(self) -> AgentConf | None:
-        """Return the backup of the last agent.conf that worked (see `keep`), or None if it cannot be read."""
+        """Return the backup of the last agent.conf that worked (see `save_last_good`), or None if it cannot be read."""
         backup_file = AgentConfFile(self._backup_path)
         backup_file._cached = self._cached  # The texts usually match, which saves parsing the backup.
         try:
@@ -63,7 +63,7 @@ class AgentConfFile:
         except BadAgentConf:
             return None
 
-    def keep(self) -> None:
+    def save_last_good(self) -> None:
         """Back up the file as agent.conf.last-good. Call this once the content has worked. Errors are only logged."""
         try:
             with self._lock(5.0):

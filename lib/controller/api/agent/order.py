@@ -22,10 +22,10 @@ class Failures:
     def __init__(self) -> None:
         self._failed_at: dict[HostPort, float] = {}
 
-    def note(self, address: HostPort, now: float) -> None:
+    def record(self, address: HostPort, now: float) -> None:
         self._failed_at[address] = now
 
-    def forgive(self, address: HostPort) -> None:
+    def clear(self, address: HostPort) -> None:
         self._failed_at.pop(address, None)
 
     def recent(self, now: float) -> frozenset[HostPort]:

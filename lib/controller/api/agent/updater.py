@@ -127,7 +127,7 @@ class Updater:
     async def _update_addresses(self, connection: Connection) -> str | None:
         """Write the published addresses to agent.conf. Return None, or the reason for keeping the old addresses."""
         published = await connection.call("Machiner", 5, "APIHostPorts", None, HostPortsResult)
-        groups = usable(published.servers, self._container_networks(connection.address), connection.address)
+        groups = reachable_servers(published.servers, self._container_networks(connection.address), connection.address)
         self._published = groups
         if not groups:
             return "the published list has no address that this machine can dial; keeping the old list"
@@ -183,7 +183,7 @@ class Updater:
         self._problem = problem
 
 
-def usable(published: messages.Servers, inside: Iterable[Network], answered: HostPort) -> Groups:
+def reachable_servers(published: messages.Servers, inside: Iterable[Network], answered: HostPort) -> Groups:
     """Return the addresses in `published` that this machine can dial, each controller's best one first. Pure.
 
     `inside` lists the networks that exist only inside this machine. `answered` is the address of the controller that

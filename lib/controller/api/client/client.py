@@ -310,7 +310,7 @@ def _rejection_reason(entry: Entry, result: LoginResult) -> str | None:
     """Return why the client must reject a controller that has accepted its login, or None if there is no reason."""
     if result.controller_tag != f"controller-{entry.uuid}":
         return f"it belongs to another cluster ({result.controller_tag})"
-    return epoch.why_refused(entry.epoch, result.epoch)
+    return epoch.reason_to_reject(entry.epoch, result.epoch)
 
 
 def _denied_error(name: str, user: str, denials: Sequence[str], skipped: Sequence[str], error: DialError) -> Denied:

@@ -52,4 +52,4 @@ async def _hash_password(password: str) -> str:
     if not _MIN_CHARACTERS <= len(password) <= _MAX_CHARACTERS:
         message = f"an agent's password must have {_MIN_CHARACTERS} to {_MAX_CHARACTERS} characters"
         raise messages.RPCError(message, messages.NOT_VALID)
-    return passwords.hashed_secret(password)
+    return passwords.hash_secret(password)

@@ -156,7 +156,7 @@ class DatabaseRoutes:
     def _wait(
         self, work: Coroutine[Any, Any, Any], limit_seconds: float, *, watch: bool = True, changes: bool = False
     ) -> Any:
-        guarded_work = quorum.answer(work, self._status, changes=changes)
+        guarded_work = quorum.await_query(work, self._status, changes=changes)
         return routes.wait(guarded_work, self._loop, limit_seconds, watch=watch, changes=changes)
 
     async def _status(self) -> Status:

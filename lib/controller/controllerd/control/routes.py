@@ -92,7 +92,7 @@ def _handler(
                 f"{error} is not running on this controller; run `hactl engine` to see why"
             ) from error
         operation = route.handle(service, **msgspec.structs.asdict(body))
-        result = await quorum.answer(operation, status, changes=route.changes)
+        result = await quorum.await_query(operation, status, changes=route.changes)
         return {route.key: result} if route.key else result
 
     def handle(body: bytes) -> Response:

@@ -42,7 +42,7 @@ async def secret_of(tx: Transaction, machine: Machine) -> str:
         return str(stored.rows[0][0])
     secret = passwords.new_secret()
     await tx.execute("INSERT INTO machine_enrolment (uuid, secret) VALUES (?, ?)", (machine.uuid, secret))
-    await agent_secrets.set_secret(tx, tag_of(machine), passwords.hashed_secret(secret))
+    await agent_secrets.set_secret(tx, tag_of(machine), passwords.hash_secret(secret))
     return secret
 
 

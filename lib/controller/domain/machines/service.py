@@ -104,7 +104,7 @@ class Machines:
         secret = passwords.new_secret()
 
         async def enrol(tx: Transaction) -> Machine:
-            return await enrolment.replace_secret(tx, number, passwords.hashed_secret(secret))
+            return await enrolment.replace_secret(tx, number, passwords.hash_secret(secret))
 
         return draft.text(await self._run(model_row.uuid, enrol, revokes=True), secret)
 

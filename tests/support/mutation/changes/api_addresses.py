@@ -49,7 +49,7 @@ async def changed(self, wanted, conf):
     ),
     Change(
         "an agent goes back to a controller that was left behind",
-        "controller.api.epoch:why_refused",
+        "controller.api.epoch:reason_to_reject",
         'lambda known, offered: ""',
         "tests/unit/controller/api/test_epoch.py::test_only_a_newer_epoch_replaces_the_known_one",
     ),

@@ -23,7 +23,7 @@ CHANGES = (
     ),
     Change(
         "a heartbeat that is answered late extends a lease that is over",
-        "controller.leases.renewer:Renewer.end_if_over",
+        "controller.leases.renewer:Renewer.end_if_expired",
         "lambda self, held: False",
         "tests/unit/controller/leases/test_manager.py::test_heartbeat_answer_read_after_a_pause_does_not_renew",
     ),
@@ -35,7 +35,7 @@ CHANGES = (
     ),
     Change(
         "a controller that stops keeps its leases",
-        "controller.leases.renewer:Renewer.leave_all",
+        "controller.leases.renewer:Renewer.release_all",
         """
 async def changed(self, why, seconds):
     return None

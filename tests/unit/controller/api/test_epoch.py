@@ -28,7 +28,7 @@ NONE, ONE, TWO, OTHER_TWO = Epoch(0, ""), Epoch(1, "a"), Epoch(2, "b"), Epoch(2,
 def test_only_a_newer_epoch_replaces_the_known_one(
     known: Epoch | None, offered: Epoch | None, newer: bool, facts: list[str]
 ):
-    refusal = epoch.why_refused(known, offered)
+    refusal = epoch.reason_to_reject(known, offered)
 
     assert epoch.is_newer(known, offered) == newer
     if facts:
@@ -38,5 +38,5 @@ def test_only_a_newer_epoch_replaces_the_known_one(
 
 
 def test_epoch_round_trips_through_text():
-    assert epoch.parse(epoch.text_of(TWO)) == TWO
+    assert epoch.parse(epoch.render(TWO)) == TWO
     assert [epoch.parse(text) for text in ("", "2", "2:", ":b", "x:b", "-1:b", "²:b")] == [None] * 7

@@ -106,7 +106,7 @@ def test_a_certificate_that_cannot_be_used_is_refused_with_the_reason():
         (entry["certificate"], [pem(BELOW.certificate)], "does not include its root CA certificate"),
         (pem(COMPANY.certificate), [], "is not signed by a CA"),
     ):
-        with pytest.raises(external_ca.Unusable, match=reason):
+        with pytest.raises(external_ca.UnusableCertificate, match=reason):
             external_ca.chain(certificate, authorities)
 
     for key, moment, reason in (
@@ -114,7 +114,7 @@ def test_a_certificate_that_cannot_be_used_is_refused_with_the_reason():
         (KEY, NOW - DAY, "is not valid before .*, and the local clock shows"),
         (KEY, NOW + 91 * DAY, "expired at"),
     ):
-        with pytest.raises(external_ca.Unusable, match=reason):
+        with pytest.raises(external_ca.UnusableCertificate, match=reason):
             external_ca.check(signed(COMPANY, begins=NOW - datetime.timedelta(seconds=1)), key, moment)
     external_ca.check(signed(COMPANY, begins=NOW), KEY, NOW)
 
@@ -134,11 +134,11 @@ def test_the_link_permits_the_names_of_an_intermediate_but_still_no_member(name:
     chain, trusted = signed(middle), own.current.certificate
     link = signing.link_to(own.current, chain.root, chain.certificate, *chain.between)
 
-    assert external_ca.refusal(chain.pem + link + KEY, trusted) is None
+    assert external_ca.verification_error(chain.pem + link + KEY, trusted) is None
     for forbidden in (x509.UniformResourceIdentifier(cert_files.uri("1")), x509.DNSName(cert_files.API_SERVER)):
-        assert external_ca.refusal(signed(middle, forbidden).pem + link + KEY, trusted) != ""
+        assert external_ca.verification_error(signed(middle, forbidden).pem + link + KEY, trusted) != ""
     narrow = signing.link_to(own.current, chain.root, chain.certificate)
-    assert external_ca.refusal(chain.pem + narrow + KEY, trusted) == "permitted subtree violation"
+    assert external_ca.verification_error(chain.pem + narrow + KEY, trusted) == "permitted subtree violation"
 
 
 def test_chain_is_accepted_in_any_order_and_encoding():

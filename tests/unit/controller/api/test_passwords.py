@@ -10,13 +10,13 @@ from controller.api import passwords
 
 
 def test_hash_is_salted_and_matches_only_its_password():
-    kept = passwords.hashed("correct horse")
+    kept = passwords.hash_password("correct horse")
 
     assert passwords.matches("correct horse", kept)
     assert not passwords.matches("correct hors", kept)
     assert not passwords.matches("", kept)
     assert "correct" not in kept
-    assert passwords.hashed("correct horse") != kept
+    assert passwords.hash_password("correct horse") != kept
 
 
 def test_hash_with_an_older_cost_still_matches(monkeypatch: pytest.MonkeyPatch):
@@ -25,7 +25,7 @@ def test_hash_with_an_older_cost_still_matches(monkeypatch: pytest.MonkeyPatch):
     cheap = f"scrypt$4.8.1${salt}${base64.b64encode(passwords._scrypt('old', bytes(16), 4, 8, 1)).decode()}"
 
     assert passwords.matches("old", cheap)
-    assert passwords.hashed("new").startswith("scrypt$14.8.5$")
+    assert passwords.hash_password("new").startswith("scrypt$14.8.5$")
 
 
 @pytest.mark.parametrize(
@@ -37,14 +37,14 @@ def test_invalid_hash_matches_no_password(kept: str | None):
 
 @pytest.mark.parametrize("password", ["", "x" * 1025])
 def test_empty_or_overlong_password_is_unsuitable(password: str):
-    with pytest.raises(passwords.Unsuitable):
-        passwords.hashed(password)
-    assert not passwords.matches(password, passwords.hashed("x"))
+    with pytest.raises(passwords.InvalidPassword):
+        passwords.hash_password(password)
+    assert not passwords.matches(password, passwords.hash_password("x"))
 
 
 def test_a_secret_is_128_random_bits_and_only_its_digest_is_kept():
     secret = passwords.new_secret()
-    kept = passwords.hashed_secret(secret)
+    kept = passwords.hash_secret(secret)
 
     assert len(secret) == 22
     assert passwords.new_secret() != secret

@@ -43,7 +43,7 @@ def test_query_waits_according_to_the_quorum_status(status: dict[str, Any], seco
         began = loop.time()
         with pytest.raises(TimeoutError if remedy is None else NoQuorum) as raised:
             async with asyncio.timeout(10):
-                await quorum.answer(never(), told)
+                await quorum.await_query(never(), told)
         assert loop.time() - began == pytest.approx(seconds, abs=0.3)
         assert remedy is None or getattr(raised.value, "remedy", "") == remedy
 

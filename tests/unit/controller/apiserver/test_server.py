@@ -98,7 +98,7 @@ def test_all_failed_logins_get_the_same_error(tmp_path: Path, tag: str | None, s
 def test_user_registers_once_before_the_first_login(tmp_path: Path):
     async def play(served: Served) -> None:
         await refused(served.enter(secret=""), messages.UNAUTHORIZED)
-        await served.fakes.users.open_registration("admin", passwords.hashed_secret(SECRET), 60)
+        await served.fakes.users.open_registration("admin", passwords.hash_secret(SECRET), 60)
         async with await served.connect() as connection:
             asked = RegisterParams(user="admin", secret=SECRET, password="new")
             wrong = RegisterParams(user="admin", secret=SECRET + "x", password="new")

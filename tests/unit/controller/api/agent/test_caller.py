@@ -257,7 +257,7 @@ def test_caller_that_is_cancelled_during_the_backup_of_its_file_closes_the_conne
         may_end.wait(10)
 
     async def script(story: Story) -> None:
-        story.file.keep = keep
+        story.file.save_last_good = keep
         async with story.running():
             await story.until(began.is_set, "the backup begins")
             assert story.world.connected()

@@ -104,11 +104,11 @@ def test_agents_dial_every_address_exactly_once(groups: list[list[HostPort]], fa
 def test_failure_expires_or_is_forgiven():
     failures = order.Failures()
     one, two = addresses(0, 2)
-    failures.note(one, 100)
-    failures.note(two, 120)
+    failures.record(one, 100)
+    failures.record(two, 120)
 
     assert failures.recent(129.9) == {one, two}
     assert failures.recent(130) == {two}
-    failures.forgive(two)
-    failures.forgive(two)
+    failures.clear(two)
+    failures.clear(two)
     assert failures.recent(131) == frozenset()

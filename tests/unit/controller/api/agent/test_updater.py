@@ -339,7 +339,7 @@ def servers(*groups: list[str]) -> messages.Servers:
 
 def chosen(told: messages.Servers, inside: list[str] | None = None, answered: str = "10.0.0.1") -> list[list[Any]]:
     networks = [ipaddress.ip_network(n) for n in inside or ()]
-    return [[a.host for a in group] for group in updater.usable(told, networks, HostPort(answered, 17070))]
+    return [[a.host for a in group] for group in updater.reachable_servers(told, networks, HostPort(answered, 17070))]
 
 
 def test_usable_prefers_local_and_drops_loopback_and_link_local():

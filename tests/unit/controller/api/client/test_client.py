@@ -393,7 +393,7 @@ def test_unwritable_store_does_not_use_up_the_registration(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
         secret = passwords.new_secret()
         users = cluster.all[0].fakes.users
-        await users.open_registration("admin", passwords.hashed_secret(secret), 60)
+        await users.open_registration("admin", passwords.hash_secret(secret), 60)
         told = Registration(
             user="admin",
             secret=secret,
@@ -422,7 +422,7 @@ def test_register_skips_a_controller_without_a_leader(tmp_path: Path):
         for served in cluster.all[:2]:  # They are on the wrong side of a cut.
             served.fakes.users.register = register  # type: ignore[method-assign]
         users = cluster.all[2].fakes.users
-        await users.open_registration("admin", passwords.hashed_secret(secret), 60)
+        await users.open_registration("admin", passwords.hash_secret(secret), 60)
         cluster.all[0].fakes.users.give("admin", "new")
         told = Registration(
             user="admin",
@@ -450,7 +450,7 @@ def test_register_sets_the_password_and_stores_the_cluster_once(tmp_path: Path):
         for served in cluster.all:
             served.fakes.users = cluster.all[0].fakes.users
         users = cluster.all[0].fakes.users
-        await users.open_registration("admin", passwords.hashed_secret(secret), 60)
+        await users.open_registration("admin", passwords.hash_secret(secret), 60)
         told = Registration(
             user="admin",
             secret=secret,
