@@ -125,15 +125,15 @@ def decide(
     requesters: Collection[Requester],
     records: Iterable[Record],
     busy: Collection[str],
-    going: Collection[str] = (),
+    being_removed: Collection[str] = (),
     missing: Collection[Record] = (),
 ) -> dict[int, Decision]:
     """Return a decision for each relation id. A `Record` is the desired record of its database, which may be new.
 
-    `busy` contains the databases of relations that cannot be read now, and `going` those of applications that are
-    leaving. `missing` is the result of `find_missing`.
+    `busy` contains the databases of relations that cannot be read now, and `being_removed` those of applications that
+    are leaving. `missing` is the result of `find_missing`.
     """
-    table = _Table(records, busy, going, missing)
+    table = _Table(records, busy, being_removed, missing)
     decisions: dict[int, Decision] = {}
     # If an application makes several requests, the one for its own name gets the plain `app-APPLICATION`.
     ordered = sorted(requesters, key=lambda requester: (requester.request != requester.application, requester.relation))
@@ -229,11 +229,15 @@ class _Table:
     """The working copy of the records that `decide` updates as it assigns databases."""
 
     def __init__(
-        self, records: Iterable[Record], busy: Collection[str], going: Collection[str], missing: Collection[Record]
+        self,
+        records: Iterable[Record],
+        busy: Collection[str],
+        being_removed: Collection[str],
+        missing: Collection[Record],
     ) -> None:
         self._records = {record.name: record for record in records}
         self._in_use = set(busy)
-        self._going = going
+        self._being_removed = being_removed
         self._missing = missing
 
     def final(self, record: Record) -> Record:
@@ -323,7 +327,7 @@ class _Table:
             return is_same_name or is_unknown or stem(record.name) == stem(PREFIX + requester.application)
         is_same_model = record.model == requester.model
         is_same_request = requester.request in record.requests
-        if record.name in self._in_use and record.name not in self._going:
+        if record.name in self._in_use and record.name not in self._being_removed:
             # Names are unique within a model, so a match means that Juju still lists a relation that the requester has
             # replaced.
             return is_same_model and is_same_name and is_same_request

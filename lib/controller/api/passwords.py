@@ -59,7 +59,7 @@ def matches(password: str, kept: str | None) -> bool:
             return False
         salt, digest = (base64.b64decode(text, validate=True) for text in encoded)
         return hmac.compare_digest(_scrypt(password, salt, log2_n, r, p), digest)
-    except ValueError:  # `kept` is not in the format that `hashed()` produces.
+    except ValueError:  # `kept` is not in the format that `hash_password()` produces.
         return False
 
 

@@ -15,7 +15,7 @@ CHANGES = (
         """
 def changed(candidates):
     choice = original(candidates)
-    return Unique(choice.candidates[0].address, choice.present) if isinstance(choice, Ambiguous) else choice
+    return Unique(choice.candidates[0].address, choice.usable_addresses) if isinstance(choice, Ambiguous) else choice
 """,
         "tests/unit/charm/addresses/test_bind_address.py::test_two_local_addresses_are_ambiguous_and_name_the_remedy",
     ),

@@ -97,7 +97,8 @@ def test_response_of_the_wrong_type_closes_the_connection():
 
 
 @pytest.mark.parametrize(
-    ("code", "usable"), [(1, True), (5, True), (10250, True), (12, False), (10506, False), (10, False)]
+    ("code", "usable"),
+    [(1, True), (5, True), (errors.NOT_LEADER, True), (12, False), (errors.LEADERSHIP_LOST, False), (10, False)],
 )
 def test_failure_codes_that_leave_doubt_close_the_connection(code: int, usable: bool):
     async def play(node: FakeNode, connection: Connection) -> None:
@@ -120,7 +121,9 @@ def test_execute_that_yields_rows_closes_the_connection():
 
 def test_failure_before_the_done_marker_discards_the_rows():
     async def play(node: FakeNode, connection: Connection) -> None:
-        node.script = always(rows(1, done=False) + rows(2, done=False) + failure(10506, "leadership lost"))
+        node.script = always(
+            rows(1, done=False) + rows(2, done=False) + failure(errors.LEADERSHIP_LOST, "leadership lost")
+        )
         with pytest.raises(errors.NotReady, match="leadership lost"):
             await connection.query("SELECT n FROM t")
 

@@ -95,7 +95,7 @@ def test_failure_cut_at_any_byte_is_not_refused(name: str, front: bytes):
 
 
 # What a node may do with one question: answer it, fail it so or so, or end the conversation in some way.
-PLAIN, SPOILING = (1, 5, 10250, 19), (10506, 12, 10, 100)
+PLAIN, SPOILING = (1, 5, errors.NOT_LEADER, 19), (errors.LEADERSHIP_LOST, 12, 10, 100)
 deeds = st.one_of(
     st.just("answer"),
     st.sampled_from(PLAIN + SPOILING),
@@ -151,7 +151,7 @@ def _expected(question: Question, deed: object) -> type[errors.DbAccessorError] 
     match deed:
         case "answer":
             return None
-        case 10250:
+        case errors.NOT_LEADER:
             return errors.NotLeader
         case 5 | 12:
             return errors.NotReady
