@@ -129,7 +129,7 @@ _TOO_BIG = (
     " raise max-value-mib on all members (by default at least 128, at most 954)"
 )
 _READER_ENDED = (
-    "the leader aborted this read because other clients wrote 128 MiB while it ran, and the write-ahead log cannot be"
+    "the leader aborted this read because other clients wrote 125 MiB while it ran, and the write-ahead log cannot be"
     " emptied during a read: split it into shorter reads, or run it when there are fewer writes"
 )
 _NO_RETURNING = (

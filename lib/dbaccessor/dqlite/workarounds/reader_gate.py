@@ -28,7 +28,7 @@ MAX_PER_DATABASE = 96
 MAX_IN_ALL = 256
 # The gate closes each time the log has grown by this much (16 MiB), which is before `wal_watch` acts.
 CLOSING_FRAMES = 4_000
-# `wal_watch` aborts slow reads once the log is this long (128 MiB). Before that, waiting for one is pointless.
+# `wal_watch` aborts slow reads once the log is this long (125 MiB). Before that, waiting for one is pointless.
 HUGE_FRAMES = 32_000
 SLOW_SECONDS = 2.0
 MAX_CLOSED_SECONDS = 4.0

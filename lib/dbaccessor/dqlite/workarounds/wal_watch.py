@@ -30,7 +30,7 @@ from dbaccessor.support import ticks
 log = logging.getLogger(__name__)
 
 _POLL_SECONDS = 0.5
-# Hand over leadership at LONG_FRAMES (32 MiB); failing that, restart at HUGE_FRAMES (128 MiB). libdqlite itself tries
+# Hand over leadership at LONG_FRAMES (32 MiB); failing that, restart at HUGE_FRAMES (125 MiB). libdqlite itself tries
 # to empty the write-ahead log with a checkpoint from 1,000 frames on.
 LONG_FRAMES = 8_000
 HUGE_FRAMES = reader_gate.HUGE_FRAMES
