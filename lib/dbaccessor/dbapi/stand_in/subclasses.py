@@ -24,18 +24,20 @@ def rebased(factory: Callable[..., Any], base: type, stand_in: type) -> Callable
 
 @functools.lru_cache(64)
 def _combined(subclass: type, stand_in: type) -> type:
-    overridden = [name for name in _QUERY_METHODS if inspect.isfunction(inspect.getattr_static(subclass, name, None))]
-    methods = {name: _with_remedy(subclass, name) for name in overridden}
-    return type(subclass.__name__, (subclass, stand_in), {"__module__": subclass.__module__, **methods})
+    combined = type(subclass.__name__, (subclass, stand_in), {"__module__": subclass.__module__})
+    for name in _QUERY_METHODS:
+        if inspect.isfunction(inspect.getattr_static(subclass, name, None)):
+            setattr(combined, name, _with_remedy(combined, name))
+    return combined
 
 
-def _with_remedy(subclass: type, name: str) -> Callable[..., Any]:
+def _with_remedy(combined: type[Any], name: str) -> Callable[..., Any]:
     """Wrap a method, to explain the error that it gets if it calls sqlite3's class directly."""
 
-    @functools.wraps(getattr(subclass, name))
-    def method(self: object, /, *args: Any, **kwargs: Any) -> Any:
+    @functools.wraps(getattr(combined, name))
+    def method(self: Any, /, *args: Any, **kwargs: Any) -> Any:
         try:
-            return getattr(subclass, name)(self, *args, **kwargs)
+            return getattr(super(combined, self), name)(*args, **kwargs)
         except sqlite3.ProgrammingError as error:
             # A connection that the program has closed raises our subclass of this error.
             if type(error) is sqlite3.ProgrammingError and str(error).endswith("closed database."):

@@ -10,6 +10,7 @@ import decimal
 import pickle
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 import yaml
@@ -110,6 +111,19 @@ def test_a_cursor_that_calls_its_base_class_by_name_works_after_the_remedy_in_it
             db.cursor(factory).execute("SELECT 1")
     for factory in define_cursors(stand_in):
         assert db.cursor(factory).execute("SELECT 1").fetchall() == [(1,)]
+
+
+def test_a_cursor_method_can_be_mocked_after_its_class_has_been_used(connect):
+    class Own(sqlite3.Cursor):
+        def execute(self, sql):
+            return super().execute(sql)
+
+    cursor = connect().cursor(Own)
+
+    with mock.patch.object(Own, "execute") as execute:
+        cursor.execute("SELECT 1")
+
+    execute.assert_called_once_with("SELECT 1")
 
 
 def test_a_cursor_that_calls_super_gets_no_remedy_for_a_closed_connection(connect):
