@@ -112,14 +112,14 @@ def due_slot(definition: Definition, after: float, now: float) -> float | None:
 def postponed_slot(definition: Definition, slot: float) -> float:
     """Return the later time to which new time zone rules have moved a past slot, or otherwise the slot itself.
 
-    The old rules are unknown. A slot counts as postponed if the schedule no longer has it, and the nearest slot that it
-    does have is one clock change later.
+    The old rules are unknown. A slot counts as postponed if the schedule no longer has it, has one that is a clock
+    change later, and has no earlier one that it could have become. If in doubt, a slot is repeated rather than skipped.
     """
     if definition.timezone == "UTC":
         return slot
     later_slot = next_slot(definition, slot)
-    shift_seconds = later_slot - slot
-    if shift_seconds in _RULE_SHIFTS_SECONDS and next_slot(definition, slot - shift_seconds - 1) == later_slot:
+    earliest = slot - max(_RULE_SHIFTS_SECONDS)
+    if later_slot - slot in _RULE_SHIFTS_SECONDS and next_slot(definition, earliest - 1) == later_slot:
         return later_slot
     return slot
 

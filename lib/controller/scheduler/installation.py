@@ -170,7 +170,7 @@ def _next_runs(definition: Definition, record: Record, now: float) -> list[str]:
     if record.is_paused:
         return []
     times = []
-    slot = max(now, record.cursor)
+    slot = max(now, record.effective_cursor(definition))
     for _ in range(_NEXT_RUNS_SHOWN):
         slot = schedule.next_slot(definition, after=slot)
         if slot == math.inf:

@@ -287,6 +287,16 @@ def test_daily_job_runs_once_on_the_day_when_its_time_zone_rules_change(new_zone
     assert job.rows("CAST(slot / 86400 AS INT), outcome") == [(day, "succeeded") for day in range(3)]
 
 
+def test_new_rules_that_move_slots_earlier_do_not_skip_the_next_one():
+    job = ScheduledJob(Definition(cron="0 3,6 * * *", timezone="Etc/GMT"), 1)
+    assert job.run().slot == 3 * HOUR
+
+    job.definition = Definition(cron="0 3,6 * * *", timezone="Etc/GMT-2")
+    job.adopt()
+
+    assert job.run().slot == 4 * HOUR
+
+
 def test_job_that_its_author_moves_by_an_hour_runs_at_the_new_time():
     job = ScheduledJob(Definition(cron="30 3 * * *", timezone="Europe/Berlin"), 1)
     old_slot = job.run().slot
