@@ -209,11 +209,8 @@ def split(conf: ControllerConf | None, rivals: Sequence[str]) -> tuple[str, str]
 def too_few_members(conf: ControllerConf | None) -> str:
     """Return the advice for a healthy cluster of one or two members."""
     if conf is not None:
-        staying_ids = {conf.controller_id, *conf.db_bind_addresses, *conf.db_unresolved} - {
-            *conf.leaving,
-            *conf.removed,
-        }
-        if len({*conf.pending_units, *(unit for i, unit in conf.units.items() if i in staying_ids)}) >= VOTERS:
+        leaving_ids = {*conf.leaving, *conf.removed, *conf.departed}
+        if len({*conf.pending_units, *(unit for i, unit in conf.units.items() if i not in leaving_ids)}) >= VOTERS:
             return GROWING
     return f"{NOT_HA}; {for_mode(conf).grow}"
 

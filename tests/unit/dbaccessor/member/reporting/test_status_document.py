@@ -308,6 +308,8 @@ def test_pending_unit_is_not_blamed_while_a_silent_unit_still_exists(changes: di
         ({"units": {"0": "ha/0"}, "pending_units": ("ha/1", "ha/2")}, False),
         ({"units": {"0": "ha/0"}, "pending_units": ("ha/1",)}, True),
         ({"units": UNITS, "leaving": ("1",)}, True),
+        ({"units": {"0": "ha/0", "7": "ha/7", "8": "ha/8"}}, False),
+        ({"units": {"0": "ha/0", "7": "ha/7"}, "pending_units": ("ha/7",)}, True),
     ],
 )
 def test_more_units_are_advised_only_if_fewer_than_three_exist(changes: dict[str, object], needs_units: bool):
