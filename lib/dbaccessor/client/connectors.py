@@ -32,7 +32,7 @@ from dbaccessor.timing import STALL_REPORT_SECONDS
 
 _OWN_SECONDS = 0.2
 _OTHER_CLUSTER = "belongs to another cluster or epoch"
-_NOT_ASKED = "the timeout expired before any member could be asked; this process may be short of CPU time"
+_NOT_ASKED = "the timeout expired before any member could be asked"
 # The pause between polling rounds. It grows, because an election that is already slow may take much longer.
 _PAUSE_SECONDS = 0.02
 _PAUSE_GROWTH = 1.05

@@ -23,5 +23,5 @@ def problem(stall: Stall) -> str:
 
 def remedy(leader: str, *, can_stop_leader: bool) -> str:
     """Return what to check. `can_stop_leader` means that the other voters would still have a quorum."""
-    advice = f"check the voters' disks and the network of the leader, {leader}"
-    return f"{advice}; if its link is faulty, stop it" if can_stop_leader else advice
+    advice = f"check the network of {leader} (the leader) and the voters' disks"
+    return f"{advice}; if that link is faulty, stop {leader}" if can_stop_leader else advice

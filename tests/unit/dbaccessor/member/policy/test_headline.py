@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from dbaccessor.member.policy import headline
+from dbaccessor.member.policy import headline, stall_messages
 from dbaccessor.member.policy.headline import Headline, Line
 from dbaccessor.status import GROWING, UNSETTLED
 from message_facts import has_facts
@@ -105,6 +105,20 @@ def test_both_lines_report_reduced_fault_tolerance_during_a_replacement():
     shown = lines(cluster=cluster(ha=False, members=(member(1),), advice=GROWING))
 
     assert all(has_facts(line.text, "not HA", "new units") for line in (shown.controller, shown.cluster))
+
+
+def test_stall_and_leader_fit_in_juju_status_despite_other_problems():
+    stalled = cluster(
+        health="degraded",
+        stall={"seconds": 31, "entries": 1, "size-bytes": 6 << 20},
+        problem="commits have stalled; controller/4: no controller is responsible for model controller",
+        advice=stall_messages.remedy("controller/5", can_stop_leader=True),
+    )
+
+    shown = lines(cluster=stalled, workers={"problem": "no controller is responsible for model controller"})
+
+    for line in (shown.controller, shown.cluster):
+        assert has_facts(line.text[:117], "stalled", "30 s", "6.0 MiB", "network", "controller/5")
 
 
 def test_a_full_disk_blocks_a_member_although_it_has_a_leader():

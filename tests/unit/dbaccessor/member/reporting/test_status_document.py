@@ -328,7 +328,7 @@ def test_stall_degrades_the_cluster_and_names_its_duration_size_and_remedy():
 
     assert health == "degraded"
     assert has_facts(problem, "stalled", "1 min", "4.0 MiB")
-    assert has_facts(advice, "disks", "network", "controller 0", "stop it")
+    assert has_facts(advice, "network", "controller 0", "disks", "stop controller 0")
 
 
 def test_stall_message_does_not_change_every_second():
@@ -339,7 +339,7 @@ def test_stall_keeps_other_problems_and_does_not_advise_losing_the_quorum():
     _, problem, advice = stalled({0, 1})
 
     assert has_facts(problem, "stalled", "controller 2 is not responding")
-    assert "stop it" not in advice
+    assert "stop" not in advice
 
 
 def test_stall_does_not_hide_a_lost_quorum():
