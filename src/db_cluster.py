@@ -67,11 +67,11 @@ class UnitBag:
     address: str = ""
     # The addresses that the unit could use, if there are several.
     candidates: tuple[str, ...] = ()
-    rendered: int = 0
+    rendered_generation: int = 0
     digest: str = ""
     cluster_uuid: str = ""
     db_state: str = ""
-    request: str = ""
+    certificate_request: str = ""
     certificate: str = ""
     # The unit's subnets in the management space. None if it has not reported them, for example because its charm does
     # not support management spaces.
@@ -96,11 +96,11 @@ class UnitBag:
             controller_id=raw.get("agent-id", ""),
             address="" if ip is None else str(ip),
             candidates=_parse_strings(raw.get("local-addresses", "")) or (),
-            rendered=_parse_number(raw.get("rendered")),
+            rendered_generation=_parse_number(raw.get("rendered")),
             digest=raw.get("rendered-digest", ""),
             cluster_uuid=raw.get("cluster-uuid", ""),
             db_state=raw.get("db-state", ""),
-            request=raw.get("certificate-request", ""),
+            certificate_request=raw.get("certificate-request", ""),
             certificate=raw.get("certificate", ""),
             management=_parse_strings(raw.get("management-subnets", "")),
             code=raw.get("code", ""),
@@ -118,11 +118,11 @@ class UnitBag:
             "agent-id": self.controller_id,
             "db-bind-address": self.address,
             "local-addresses": json.dumps(self.candidates) if self.candidates else "",
-            "rendered": str(self.rendered) if self.rendered else "",
+            "rendered": str(self.rendered_generation) if self.rendered_generation else "",
             "rendered-digest": self.digest,
             "cluster-uuid": self.cluster_uuid,
             "db-state": self.db_state,
-            "certificate-request": self.request,
+            "certificate-request": self.certificate_request,
             "certificate": self.certificate,
             "management-subnets": "" if self.management is None else json.dumps(self.management),
             "code": self.code,
@@ -290,7 +290,7 @@ def digest(configuration: conf.ControllerConf) -> str:
 
 def rendered_keys(on_disk: conf.ControllerConf) -> dict[str, str]:
     """Return the unit databag entries that identify the controller.conf on the unit's disk."""
-    bag = UnitBag(rendered=on_disk.generation, digest=digest(on_disk)).dump()
+    bag = UnitBag(rendered_generation=on_disk.generation, digest=digest(on_disk)).dump()
     return {key: bag[key] for key in ("rendered", "rendered-digest")}
 
 
@@ -312,7 +312,7 @@ def controller_id(unit: str, bag: UnitBag, app: AppBag) -> str:
 
     A published id is ignored if the unit may have chosen it before it knew `app.first_id`.
     """
-    is_premature = app.first_id and not (bag.rendered or bag.former_members)
+    is_premature = app.first_id and not (bag.rendered_generation or bag.former_members)
     return assigned_id(unit, app) if is_premature or not bag.controller_id else bag.controller_id
 
 

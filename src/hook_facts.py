@@ -200,19 +200,19 @@ def _find_leaving_applications(related: dict[str, str]) -> frozenset[str]:
     )
 
 
-def network(model: ops.Model, shared: str = "", others: Callable[[], Iterable[UnitBag]] = tuple) -> Network:
+def network(model: ops.Model, published_address: str = "", others: Callable[[], Iterable[UnitBag]] = tuple) -> Network:
     """Choose an address from the binding. Failures are returned, not raised, so that the unit can wait.
 
-    `shared` is the address that this unit has already published. `others` reads the other units' databags. It is called
-    only if there are several addresses, because reading each databag starts a process.
+    `others` reads the other units' databags. It is called only if there are several addresses, because reading each
+    databag starts a process.
     """
     candidates, failure = _read_candidates(model, db_cluster.ENDPOINT)
     if failure:
         return Network(None, failure)
-    choice = bind_address.choose(candidates, shared)
+    choice = bind_address.choose(candidates, published_address)
     if len(choice.usable_addresses) > 1:
         elsewhere = {address for bag in others() for address in (bag.address, *bag.candidates)}
-        choice = bind_address.choose(candidates, shared, elsewhere)
+        choice = bind_address.choose(candidates, published_address, elsewhere)
     return Network(choice)
 
 

@@ -57,7 +57,9 @@ def _update_certificates(
     """Return the certificates to publish. The CA key is read only if something needs to be signed."""
     dying = view.goal.dying if view.goal is not None else frozenset[str]()
     requests = {
-        i: certificates.CertificateRequest(bag.request, bag.certificate) if (bag := view.units.get(unit)) else None
+        i: certificates.CertificateRequest(bag.certificate_request, bag.certificate)
+        if (bag := view.units.get(unit))
+        else None
         for i, unit in app.units.items()
         if unit not in dying and i not in app.departed
     }

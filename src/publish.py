@@ -43,11 +43,11 @@ def share_address(charm: ops.CharmBase, facts: Facts, address: str, status: Hook
         status.add(unit_status.awaiting_units(awaited_units))
     own_bag = _build_own_bag(facts, address)
     with status.report_disk_errors():
-        own_bag = dataclasses.replace(own_bag, request=certificate_files.request(paths.STATE_DIR))
+        own_bag = dataclasses.replace(own_bag, certificate_request=certificate_files.request(paths.STATE_DIR))
     has_certificate = False
     certificate_changed = False
     with status.report_disk_errors():
-        installed = _install_certificates(charm.model, facts, own_bag.request, status)
+        installed = _install_certificates(charm.model, facts, own_bag.certificate_request, status)
         own_bag = dataclasses.replace(own_bag, certificate=installed.certificate_digest)
         has_certificate = bool(installed.certificate_digest)
         certificate_changed = installed.changed

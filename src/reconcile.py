@@ -73,13 +73,13 @@ class Reconciler:
 
         databases.write_grants(self._charm, facts, self.status)
         address = self._choose_bind_address(facts)
-        shared = publish.share_address(self._charm, facts, address, self.status)
-        has_new_conf = rendering.render_controller_conf(self._charm, facts, address, shared, self.status)
+        published = publish.share_address(self._charm, facts, address, self.status)
+        has_new_conf = rendering.render_controller_conf(self._charm, facts, address, published, self.status)
 
         is_starting = self._run_controllerd(event, facts, restart_due=restart_due, resume=resume)
-        self._observe_node(facts, wait=(is_starting or has_new_conf) and shared.has_certificate)
-        clients = self._serve_relations(facts)
-        self._report_status(event, facts, clients)
+        self._observe_node(facts, wait=(is_starting or has_new_conf) and published.has_certificate)
+        clients_digest = self._serve_relations(facts)
+        self._report_status(event, facts, clients_digest)
 
     def stop(self, relation: ops.Relation | None = None) -> None:
         """Leave the cluster permanently and stop controllerd. Blocks while this unit may hold the last copy.
@@ -239,18 +239,18 @@ class Reconciler:
         Return the `clients` argument for `control_socket.report_displayed_status`. If a database is still pending, that
         is "", which makes controllerd request another hook.
         """
-        clients = client_relation.sync(self._charm, self._node, self.status)
+        clients_digest = client_relation.sync(self._charm, self._node, self.status)
         serves = self._node is not None and self._node.serves
         is_complete = databases.sync(self._charm, facts, self.status, serves=serves)
         with self.status.report_disk_errors():
             self._api_note = api_certificate.sync(self._charm, facts.app.pki, self._node, facts.options.hostnames)
-        return clients if is_complete else ""
+        return clients_digest if is_complete else ""
 
-    def _report_status(self, event: ops.EventBase, facts: Facts, clients: str | None) -> None:
+    def _report_status(self, event: ops.EventBase, facts: Facts, clients_digest: str | None) -> None:
         if not isinstance(event, ops.InstallEvent):
             self._add_node_status(facts)
             control_socket.report_displayed_status(
-                paths.STATE_DIR, self._node, include_cluster=self._unit.is_leader(), clients=clients
+                paths.STATE_DIR, self._node, include_cluster=self._unit.is_leader(), clients=clients_digest
             )
         if self._node is not None and self._node.version:
             self._unit.set_workload_version(self._node.version)

@@ -19,7 +19,7 @@ logger = logging.getLogger(__name__)
 
 
 def render_controller_conf(
-    charm: ops.CharmBase, facts: Facts, address: str, shared: Published, status: HookStatus
+    charm: ops.CharmBase, facts: Facts, address: str, published: Published, status: HookStatus
 ) -> bool:
     """Bring controller.conf up to date, and return whether the node may now start or join.
 
@@ -29,14 +29,14 @@ def render_controller_conf(
     if facts.relation is None:
         return False
     changed = False
-    if shared.app is not None:
+    if published.app is not None:
         with status.report_disk_errors():
-            changed = _write_and_reload(charm, facts, shared.app, address, status)
-    if shared.certificate_changed and not changed:
+            changed = _write_and_reload(charm, facts, published.app, address, status)
+    if published.certificate_changed and not changed:
         unix_http.reload(paths.STATE_DIR)
     if conf_on_disk := controller_conf.read(paths.STATE_DIR):
         db_cluster.write(facts.relation.data[charm.unit], db_cluster.rendered_keys(conf_on_disk))
-    is_first_certificate = shared.certificate_changed and not facts.own.certificate
+    is_first_certificate = published.certificate_changed and not facts.own.certificate
     return changed or is_first_certificate
 
 

@@ -347,7 +347,7 @@ def _is_cluster_lost(view: View, app: AppBag) -> bool:
         app.bootstrapped
         and set(app.units.values()) <= staying.keys()
         and members.isdisjoint(app.units)
-        and all(bag.rendered in (0, current_generation) for bag in staying.values())
+        and all(bag.rendered_generation in (0, current_generation) for bag in staying.values())
     )
 
 
@@ -358,7 +358,7 @@ def _choose_bootstrap_controller(view: View, app: AppBag) -> str | None:
 
 def _assign_generation(view: View, app: AppBag, reasons: list[str]) -> AppBag:
     """Return `app` with a new generation if its content has changed, or if a unit has rendered unpublished content."""
-    rendered_confs = [Rendered(bag.rendered, bag.digest) for bag in view.units.values()] + [view.rendered]
+    rendered_confs = [Rendered(bag.rendered_generation, bag.digest) for bag in view.units.values()] + [view.rendered]
     old_digest = view.app.digest()
     unpublished = [
         rendered

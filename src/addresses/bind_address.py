@@ -1,7 +1,7 @@
 """Chooses the address of a binding that Dqlite binds to, or explains why there is no unique choice. Pure.
 
 An address is usable if its scope is *local-cloud* and no other machine has the same address. A unit that has already
-published a usable address (`shared`) keeps it. Otherwise, it prefers stable addresses to those that may move or expire,
+published a usable address keeps it. Otherwise, it prefers stable addresses to those that may move or expire,
 and then IPv4 to IPv6.
 
 If the binding has no address at all, the network is not ready yet and the unit waits. If no address is usable, or
@@ -102,10 +102,10 @@ class Ambiguous:
 Choice = Unique | Missing | NoneLocal | Ambiguous
 
 
-def choose(candidates: Iterable[Candidate], shared: str = "", elsewhere: Container[str] = ()) -> Choice:
+def choose(candidates: Iterable[Candidate], published_address: str = "", elsewhere: Container[str] = ()) -> Choice:
     """Return the address to bind to, or the reason why there is no unique choice.
 
-    `shared` is the address that this unit has already published, and `elsewhere` contains the other units' addresses.
+    `published_address` is this unit's current address, and `elsewhere` contains the other units' addresses.
     The result does not depend on the order of the candidates or on duplicates.
     """
     normalized = sorted({_normalize(c) for c in candidates if c.address})
@@ -117,8 +117,8 @@ def choose(candidates: Iterable[Candidate], shared: str = "", elsewhere: Contain
         return NoneLocal(rejected)
     usable_addresses = frozenset(c.address for c in usable)
     exclusive = [c for c in usable if c.address not in elsewhere] or usable
-    if any(c.address == shared for c in exclusive):
-        return Unique(shared, usable_addresses)
+    if any(c.address == published_address for c in exclusive):
+        return Unique(published_address, usable_addresses)
     stable = [c for c in exclusive if not (c.temporary_reason or _is_single_host_subnet(c))] or exclusive
     preferred = [c for c in stable if ":" not in c.address] or stable
     if len(preferred) == 1:
@@ -126,14 +126,14 @@ def choose(candidates: Iterable[Candidate], shared: str = "", elsewhere: Contain
     return Ambiguous(tuple(preferred), usable_addresses, rejected)
 
 
-def address_to_publish(choice: Choice | None, shared: str) -> str:
+def address_to_publish(choice: Choice | None, published_address: str) -> str:
     """Return the address to publish, or "" if there is none yet. `choice` is None if network-get failed.
 
     A published address can be replaced but is never withdrawn, so that a brief network failure or an ambiguous binding
     does not cut a running member off from the others. If the address changes while the node is running, the node
     listens on the new address and remains the same member.
     """
-    return choice.address if isinstance(choice, Unique) else shared
+    return choice.address if isinstance(choice, Unique) else published_address
 
 
 def _is_usable(candidate: Candidate) -> bool:

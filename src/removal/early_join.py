@@ -40,7 +40,7 @@ def with_own_certificate(
     own_id = facts.controller_id
     if own_id in (*pki.issued, *facts.app.departed) or not pki.authority or not _has_leaving_member(facts):
         return pki
-    if not facts.own.rendered:
+    if not facts.own.rendered_generation:
         # Wait for the next hook. Until Juju has committed this unit's databag, a leader unit assumes that the unit has
         # no data, and may bootstrap another cluster.
         return pki

@@ -150,7 +150,7 @@ class OnLoopback:
             address=self._addresses[unit],
             cluster_uuid=hook_facts.identity(folder).cluster_uuid,
             db_state=control_socket.db_state(folder) or "",
-            request=certificate_files.request(folder),
+            certificate_request=certificate_files.request(folder),
         )
 
     def _publish(self) -> None:
@@ -158,7 +158,9 @@ class OnLoopback:
         bags = {unit: self._unit_bag(unit) for unit in self._addresses}
         view = topology.View(self._app, bags, topology.Goal(frozenset(bags)))
         app = topology.propose(view, lambda: str(uuid.uuid4())).app
-        requests = {bag.controller_id: certificates.CertificateRequest(bag.request) for bag in bags.values()}
+        requests = {
+            bag.controller_id: certificates.CertificateRequest(bag.certificate_request) for bag in bags.values()
+        }
         now = datetime.datetime.now(datetime.UTC)
         pki, self._authority, _ = certificates.issue(app.pki, self._authority, requests, app.departed, now)
         self._app = dataclasses.replace(app, pki=pki)

@@ -187,11 +187,11 @@ class Connection(Extensions):
         After an error, each later `commit` raises it again, until `rollback`, a write or a new transaction. With
         `like_sqlite3`, the transaction stays open if a deferred foreign key is violated.
         """
-        self._rules.finish("COMMIT")
+        self._rules.on_commit_or_rollback("COMMIT")
 
     @exclusive
     def rollback(self) -> None:
-        self._rules.finish("ROLLBACK")
+        self._rules.on_commit_or_rollback("ROLLBACK")
 
     def transaction(self) -> Block[Connection]:
         """Commit when the block ends, and roll back when it raises. Within a transaction, this is a savepoint.
@@ -228,8 +228,8 @@ class Connection(Extensions):
             with self._lock:
                 was_closed = self._closed
                 self._closed = True
-                if self._runner.local is not None:
-                    self._runner.local.close_results()
+                if self._runner.local_read_session is not None:
+                    self._runner.local_read_session.close_results()
                 if not was_closed and not self._transactions.is_waiting:  # Otherwise `exclusive` rolls back.
                     self._rules.before_rollback()
                     self._transactions.wait_for(self._session.roll_back)
@@ -288,7 +288,7 @@ class Connection(Extensions):
 
     @exclusive
     def _end(self, verb: str) -> None:
-        self._rules.end(verb)
+        self._rules.end_transaction(verb)
 
     def _check_open(self, *, any_thread: bool = False) -> None:
         if self._pid != os.getpid():

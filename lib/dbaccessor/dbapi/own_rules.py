@@ -51,8 +51,8 @@ class OwnRules(Rules):
             if is_legacy and not self.serializable and not CHANGES_ROWS.match(statement.sql):
                 self._unexpected = _describe_unexpected(statement, self.session.transaction)
 
-    def finish(self, verb: str) -> None:
-        self.end(verb)
+    def on_commit_or_rollback(self, verb: str) -> None:
+        self.end_transaction(verb)
 
     def plan_many(self) -> Many:
         is_alone = self.commits_each_write and not self.session.transaction.is_open
@@ -75,7 +75,7 @@ class OwnRules(Rules):
             # sqlite3 would have committed the DDL and applied the pragma. Ignoring the pragma could leave orphaned
             # rows.
             self.session.foreign_keys = is_on
-            self.end("COMMIT")
+            self.end_transaction("COMMIT")
         else:
             super().set_foreign_keys(is_on)
 
@@ -90,7 +90,7 @@ class OwnRules(Rules):
             return
         if unexpected.has_only_ddl and statement.verb == "BEGIN":
             # sqlite3 would have committed the DDL. If that commit fails here, a repeated BEGIN fails too.
-            self.end("COMMIT")
+            self.end_transaction("COMMIT")
         if unexpected.began_with_savepoint and statement.verb == "RELEASE":
             unexpected.stored_by_sqlite3 = "a released savepoint"
         if not unexpected.transaction.is_open or not (_is_ddl(statement) or statement.kind is Kind.READ):

@@ -56,7 +56,7 @@ class Preparer:
             words -= {"regexp"}
         return self._rewrite(sql, words)
 
-    def read(self, sql: str) -> Prepared:
+    def check_and_rewrite(self, sql: str) -> Prepared:
         """Validate and rewrite a statement. Raises Refused or a PEP 249 exception."""
         return self._rewrite(sql, _find(self._triggers, sql))
 

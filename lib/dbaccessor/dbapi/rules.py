@@ -51,7 +51,7 @@ class Rules:
         """Begin a transaction if this statement needs one. Its values are bound, and it runs next."""
         raise NotImplementedError
 
-    def finish(self, verb: str) -> None:
+    def on_commit_or_rollback(self, verb: str) -> None:
         """Handle the program's `commit()` or `rollback()` call. `verb` is COMMIT or ROLLBACK."""
         raise NotImplementedError
 
@@ -77,7 +77,7 @@ class Rules:
 
     def before_script(self) -> None:
         if self.session.transaction.is_open:
-            self.end("COMMIT")
+            self.end_transaction("COMMIT")
 
     def before_rollback(self) -> None:
         """Called just before `rollback()`, `close()` or the garbage collector rolls back."""
@@ -117,7 +117,7 @@ class Rules:
             raise ValueError("isolation_level string must be '', 'DEFERRED', 'IMMEDIATE', or 'EXCLUSIVE'")
         self.level = level and str.upper(level)
 
-    def end(self, verb: str) -> None:
+    def end_transaction(self, verb: str) -> None:
         """Commit or roll back, in any mode."""
         if self.session.transaction.is_open:
             self.trace.show(verb)

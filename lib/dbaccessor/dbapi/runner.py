@@ -40,8 +40,8 @@ class Runner:
     _wants_own_rowid = True
 
     def __init__(self, rules: Rules, detect_types: int) -> None:
-        self.local = rules.session if isinstance(rules.session, LocalQueries) else None
-        self.functions = Functions(rules.transactions, self.local)
+        self.local_read_session = rules.session if isinstance(rules.session, LocalQueries) else None
+        self.functions = Functions(rules.transactions, self.local_read_session)
         self.preparer = self._preparer_class(rules, self.functions)
         self.batch: batching.Batch | None = None
         """The rows that `executemany` has taken from an iterator. Any other call must send these first."""
@@ -84,7 +84,7 @@ class Runner:
     def run_many(self, sql: str, many: Iterable[Parameters], caller: Caller) -> int:
         """Run a write for each set of values, and return the number of rows that it has changed."""
         self.preparer.limits.check_length(sql)
-        statement, edits = self.preparer.read(sql)
+        statement, edits = self.preparer.check_and_rewrite(sql)
         if statement.kind is not Kind.WRITE:
             raise self._refuse_many(statement)
         if self.functions.regexp.prefers_python_function and rewriting.called(sql, {regexp.REGEXP}):
@@ -100,7 +100,9 @@ class Runner:
 
     def _run_without_python(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         if statement.calls_date_function and self._time_zone.would_differ_on_leader(statement, values):
-            return time_zones.run_in_own_zone(statement, values, None if self._transactions.is_open else self.local)
+            return time_zones.run_in_own_zone(
+                statement, values, None if self._transactions.is_open else self.local_read_session
+            )
         return self._transactions.run(statement, values)
 
     def _run_with_regexp(
@@ -115,7 +117,7 @@ class Runner:
             if result is not None:
                 return result, edits
             try:
-                substitute, edits = self.preparer.read(sql)
+                substitute, edits = self.preparer.check_and_rewrite(sql)
             except exceptions.NotSupportedError:
                 return self.functions.run("regexp", statement, values), edits
             if not self.functions.regexp.prefers_python_function:  # The samples have just shown a difference.

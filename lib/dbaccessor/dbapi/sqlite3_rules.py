@@ -56,9 +56,9 @@ class Sqlite3Rules(Rules):
             self.transactions.lock_at_next_statement()
         self.transactions.expect_write(statement.kind is Kind.WRITE)
 
-    def finish(self, verb: str) -> None:
+    def on_commit_or_rollback(self, verb: str) -> None:
         if self.autocommit == LEGACY_TRANSACTION_CONTROL:
-            self.end(verb)
+            self.end_transaction(verb)
         elif not self.autocommit:
             self._end_and_begin(verb)
 
@@ -106,7 +106,7 @@ class Sqlite3Rules(Rules):
             self._require_transaction(verb)
         self._must_begin = True
         try:
-            self.end(verb)
+            self.end_transaction(verb)
         finally:
             self._must_begin = not self.session.transaction.is_open
         self.begin_if_due()

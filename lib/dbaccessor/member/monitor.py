@@ -185,7 +185,7 @@ class Monitor:
                 copied=is_copy,
                 last=log_end.last,
                 damage=damage or (log_end.damage if is_copy else ""),
-                held=members.held,
+                past_cluster_uuids=members.held,
             ),
             running=running if self.node.running else None,
             peers=self.peers.peers(self.advertisement.cluster),

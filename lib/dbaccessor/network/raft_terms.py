@@ -156,7 +156,7 @@ class Listener:
         self.heard_at = 0.0
         self.silent = False
         # Returns whether the node has read everything that this object was given.
-        self.is_taken: Callable[[], bool] = lambda: False
+        self.is_delivered: Callable[[], bool] = lambda: False
         # Returns whether the proxy has stopped reading this connection, because the node is not accepting data.
         self.is_backed_up: Callable[[], bool] = lambda: False
         self._sender = sender
@@ -190,7 +190,7 @@ class Listener:
         self._terms.following.record_received(message)
         self._terms.backlog.record(message)
         self._terms.progress.record_received(self._sender, message)
-        self._terms.indexes.record_received(self._sender, message, self.is_taken)
+        self._terms.indexes.record_received(self._sender, message, self.is_delivered)
 
     def _record_stored(self, term: int, last_index: int) -> None:
         self._terms._record_follower(term)

@@ -62,8 +62,8 @@ class CommitBounds(Indexes):
             self._commit = max(self._commit, append.commit_index)
             self._needed = max(self._needed, self._changed, self._commit)
 
-    def record_received(self, sender: int, message: Message, is_taken: Callable[[], bool]) -> None:
-        super().record_received(sender, message, is_taken)
+    def record_received(self, sender: int, message: Message, is_delivered: Callable[[], bool]) -> None:
+        super().record_received(sender, message, is_delivered)
         if message.kind != APPEND_ENTRIES_RESULT:
             return
         term, rejected_index, last_index = message.words[:3]
@@ -71,7 +71,7 @@ class CommitBounds(Indexes):
         if term != self._term or rejected_index != 0 or last_index <= known_index:
             return
         if last_index <= self._sent:
-            self._acknowledged[sender] = _Acknowledgement(last_index, counts=is_taken)
+            self._acknowledged[sender] = _Acknowledgement(last_index, counts=is_delivered)
         else:
             # An index beyond what was sent refers to an entry left by another leader, and proves nothing.
             self._acknowledged[sender] = _Acknowledgement(last_index, counts=lambda: False)

@@ -13,7 +13,7 @@ def connect(directory, database="main", **options):
     """
     db = dbaccessor.connect(directory, database=database, **{"autocommit": True, "wait_seconds": 30, **options})
     db.create_function("twice", 1, lambda value: 2 * value)
-    db._session._overlays.is_needed = True
+    db._session._overlays.has_called_functions = True
     wait_for_replica(db)
     return db
 
@@ -32,7 +32,7 @@ def wait_for_replica(db):
 
 def obstacle(db):
     """Return why the open transaction runs on the leader, or None while it runs on the replica."""
-    work = db._session.transaction.work
+    work = db._session.transaction.replayable
     return None if work.is_on_replica else work.obstacle
 
 

@@ -60,7 +60,7 @@ class TransactionTwins(contextlib.ExitStack):
         for db in (self._theirs, self._remote, self._ours):
             db.execute("PRAGMA foreign_keys = ON")
             db.create_function("twice", 1, lambda number: 2 * number)
-        self._ours._session._overlays.is_needed = True  # Even the first transaction waits for the replica.
+        self._ours._session._overlays.has_called_functions = True  # Even the first transaction waits for the replica.
 
     def play(self):
         """Run one transaction, and compare what is stored afterwards."""

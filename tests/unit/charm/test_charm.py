@@ -31,7 +31,7 @@ from fakes.charm_machine import (
 def test_the_leader_shares_its_unique_address_and_publishes_the_map(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), state(relation(), "10.0.0.4/24"))
 
-    assert own_bag(out) == UnitBag("0", "10.0.0.4", request=REQUEST, code=workload.installed_code())
+    assert own_bag(out) == UnitBag("0", "10.0.0.4", certificate_request=REQUEST, code=workload.installed_code())
     assert app_bag(out).addresses == {"0": "10.0.0.4"}
     assert app_bag(out).bootstrap_controller == "0"
 
@@ -65,7 +65,7 @@ def test_follower_renders_the_published_map_and_reports_it(machine: Machine):
         "0", network_latency_ms=timing.LATENCY_DEFAULT_MS, extra={}, application="control", metrics=metrics
     )
     assert on_disk(machine) == wanted
-    assert (own_bag(out).rendered, own_bag(out).digest) == (4, FOUNDED.digest())
+    assert (own_bag(out).rendered_generation, own_bag(out).digest) == (4, FOUNDED.digest())
     assert app_bag(out) == FOUNDED
 
 
@@ -264,7 +264,7 @@ def test_conf_ahead_of_the_published_generation_stays_and_is_reported(machine: M
     out = machine.run(machine.context.on.config_changed(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
 
     assert on_disk(machine).generation == 7
-    assert own_bag(out).rendered == 7
+    assert own_bag(out).rendered_generation == 7
     assert isinstance(out.unit_status, ops.WaitingStatus)
     assert "backwards" in out.unit_status.message
 

@@ -57,7 +57,14 @@ def test_app_bag_survives_dump_and_parse(bag: AppBag):
 
 def test_unit_bag_survives_dump_and_parse():
     bag = UnitBag(
-        "0", "10.0.0.4", rendered=3, digest="ab", cluster_uuid="u-1", db_state=STATE, code="c1", serves_with="c0"
+        "0",
+        "10.0.0.4",
+        rendered_generation=3,
+        digest="ab",
+        cluster_uuid="u-1",
+        db_state=STATE,
+        code="c1",
+        serves_with="c0",
     )
 
     assert UnitBag.parse(bag.dump()) == bag

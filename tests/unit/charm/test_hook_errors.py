@@ -179,7 +179,7 @@ def test_unwritable_secret_blocks_without_failing_the_hook(machine: Machine):
     """It can be read and belongs to another unit or application."""
     unreadable = testing.Secret({"other": "content"}, label=certificate_secret.LABEL)
     unsigned = dataclasses.replace(FOUNDED, pki=certificates.PublishedCertificates())
-    asking = dataclasses.replace(OWN, request=REQUEST)
+    asking = dataclasses.replace(OWN, certificate_request=REQUEST)
     given = dataclasses.replace(state(relation(unsigned, asking), "10.0.0.4/24"), secrets={unreadable})
 
     out = machine.run(machine.context.on.config_changed(), given)

@@ -268,7 +268,7 @@ def test_unchanged_view_changes_nothing():
 
 @pytest.mark.parametrize("where", ["peer", "disk"])
 def test_new_generation_exceeds_every_rendered_generation(where: str):
-    peer = dataclasses.replace(U0, rendered=9 if where == "peer" else 4, digest="x")
+    peer = dataclasses.replace(U0, rendered_generation=9 if where == "peer" else 4, digest="x")
 
     app = propose(FOUNDED, peer, rendered=Rendered(9 if where == "disk" else 4, "x")).app
 
@@ -276,20 +276,20 @@ def test_new_generation_exceeds_every_rendered_generation(where: str):
 
 
 def test_rendered_but_unpublished_generation_is_overtaken():
-    app = propose(FOUNDED, U0, dataclasses.replace(U1, rendered=5, digest="x")).app
+    app = propose(FOUNDED, U0, dataclasses.replace(U1, rendered_generation=5, digest="x")).app
 
     assert app.generation == 6
     assert app.digest() == FOUNDED.digest()
 
 
 def test_generation_rendered_with_another_digest_is_overtaken():
-    app = propose(FOUNDED, U0, dataclasses.replace(U1, rendered=4, digest="other")).app
+    app = propose(FOUNDED, U0, dataclasses.replace(U1, rendered_generation=4, digest="other")).app
 
     assert app.generation == 5
 
 
 def test_older_rendered_generation_causes_no_new_generation():
-    assert propose(FOUNDED, U0, dataclasses.replace(U1, rendered=3, digest="x")).app == FOUNDED
+    assert propose(FOUNDED, U0, dataclasses.replace(U1, rendered_generation=3, digest="x")).app == FOUNDED
 
 
 # Bootstrap once.
@@ -407,7 +407,9 @@ def test_no_member_departs_while_its_storage_may_still_come():
 
 
 def test_new_application_waits_for_former_members_and_reserves_their_ids():
-    old = UnitBag("2", "10.0.0.9", rendered=4, cluster_uuid="u-1", db_state=state("2"), former_members=("0", "1", "2"))
+    old = UnitBag(
+        "2", "10.0.0.9", rendered_generation=4, cluster_uuid="u-1", db_state=state("2"), former_members=("0", "1", "2")
+    )
     # This unit has chosen its id before the leader published anything.
     units, goal = {"new/0": old, "new/1": U1}, Goal(frozenset({"new/0", "new/1"}))
 

@@ -121,8 +121,8 @@ class Database:
         with RequestMetrics(self._measured, self._connector) as request:
             try:
                 route = self._route(read_only, deadline)
-                work = ReplayableTransaction(route, replays=True, read_only=read_only)
-                async with self._transact(work, route, request) as transaction:
+                replayable = ReplayableTransaction(route, replays=True, read_only=read_only)
+                async with self._transact(replayable, route, request) as transaction:
                     yield transaction
             except errors.Refused as error:
                 await self._raise_if_patched(error)
@@ -136,18 +136,18 @@ class Database:
     @contextlib.asynccontextmanager
     async def _transact(
         self,
-        work: ReplayableTransaction[Connection],
+        replayable: ReplayableTransaction[Connection],
         route: PoolRoute,
         request: RequestMetrics,
         *,
         has_turn: bool = False,
     ) -> AsyncIterator[Transaction]:
         """Make one attempt at a transaction: wait for its turn, begin, run the block, and commit."""
-        read_only = work.read_only
+        read_only = replayable.read_only
 
         async def begin() -> None:
             request.attempt()
-            await work.begin(route.deadline)
+            await replayable.begin(route.deadline)
             request.answered()
 
         async with contextlib.AsyncExitStack() as stack:
@@ -161,7 +161,7 @@ class Database:
                 await retry.Retries(route.deadline, self._is_closed).run(begin)
                 counters = self._counters.begin()
                 transaction = Transaction(
-                    work, route, read_only=read_only, foreign_keys=work.foreign_keys, counters=counters
+                    replayable, route, read_only=read_only, foreign_keys=replayable.foreign_keys, counters=counters
                 )
                 try:
                     await route.writer.open(self._connector.own_name, route.deadline, read_only=read_only)
@@ -207,15 +207,15 @@ class Database:
         has_turn: bool = False,
     ) -> _T:
         route = self._route(read_only, deadline)
-        work = ReplayableTransaction(route, replays=False, read_only=read_only, foreign_keys=foreign_keys)
+        replayable = ReplayableTransaction(route, replays=False, read_only=read_only, foreign_keys=foreign_keys)
 
         async def attempt() -> _T:
-            work.replays = False
-            async with self._transact(work, route, request, has_turn=has_turn) as transaction:
+            replayable.replays = False
+            async with self._transact(replayable, route, request, has_turn=has_turn) as transaction:
                 return await fn(transaction)
 
         try:
-            return await retry.Retries(deadline, lambda: self._is_closed() or work.retries_exhausted).run(attempt)
+            return await retry.Retries(deadline, lambda: self._is_closed() or replayable.retries_exhausted).run(attempt)
         except errors.Refused as error:
             await self._raise_if_patched(error)
             raise

@@ -62,7 +62,7 @@ class ReplayableTransaction(Generic[_C]):
         self._journal = Journal()
         self._caller_identity: object = None
         self._wrote = False
-        self._temporary = False
+        self._close_on_release = False
         self._must_confirm = False
         self._group_has_changed_rows = False
         self._lost_commits = 0
@@ -256,13 +256,13 @@ class ReplayableTransaction(Generic[_C]):
         connection = self.connection
         self.connection = None
         if connection is not None:
-            if close or self._temporary:
+            if close or self._close_on_release:
                 connection.close()
             self._route.release(connection)
 
     def _record_statement_kind(self, call: Call) -> None:
         self._wrote |= call.statement.kind is Kind.WRITE
-        self._temporary |= call.statement.temporary
+        self._close_on_release |= call.statement.temporary
 
     async def _begin(self, deadline: float) -> _C:
         connection = await self._route.acquire(deadline)

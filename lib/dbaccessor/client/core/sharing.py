@@ -50,7 +50,7 @@ async def commit(
     if returning:
         return await _commit_returning(connection, request, call, mark, deadline_seconds)
     data = encode(request)
-    async with connection.conversation(True, deadline_seconds, is_statement=True):
+    async with connection.conversation(deadline_seconds, changes=True, is_statement=True):
         connection.send(data)
         return connection.expect(await connection.receive(), wire.Result, changes=True)
 

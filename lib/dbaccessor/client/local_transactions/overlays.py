@@ -51,7 +51,7 @@ class Overlays:
 
     def __init__(self, reader: LocalReader) -> None:
         self.reader = reader
-        self.is_needed = False
+        self.has_called_functions = False
         """Whether a transaction of this process has ever called one of the program's functions."""
         self._pool = reader.add_pool(lambda path, _definitions: Overlay(path))
         self._paused_until = -math.inf
@@ -75,7 +75,7 @@ class Overlays:
                 f"local reads are unavailable: {state.reason or 'the replica has been withdrawn or is not responding'}"
             )
             is_gone = not state.on and state is not attachment.DETACHED
-            may_wait = is_patient and (self.is_needed or not is_gone)
+            may_wait = is_patient and (self.has_called_functions or not is_gone)
             if state.lasting and state is not outdated_state:
                 if not (may_wait and _is_outdated(state, route, deadline)):
                     raise sqlite3.NotSupportedError(reason)
@@ -162,7 +162,7 @@ class Overlays:
         """Pause for a moment, or return False if the transaction must wait no longer."""
         now = time.monotonic()
         self._missed_at = min(self._missed_at, now)
-        if now >= self._missed_at + (_PATIENCE_SECONDS if self.is_needed else _FIRST_PATIENCE_SECONDS):
+        if now >= self._missed_at + (_PATIENCE_SECONDS if self.has_called_functions else _FIRST_PATIENCE_SECONDS):
             return False
         time.sleep(_RETRY_SECONDS)
         return True

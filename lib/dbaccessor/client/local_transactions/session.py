@@ -28,7 +28,7 @@ class ReplicaSession(LocalSession):
         super().__init__(overlays.reader, database, limits, stale_seconds, foreign_keys=foreign_keys)
         self._overlays = overlays
         # Set before the transaction gets an overlay, so `_clean_up` finds the overlay wherever a call was interrupted.
-        self._last_work: ReplicaTransaction | None = None
+        self._last_replayable: ReplicaTransaction | None = None
 
     def run_here(
         self,
@@ -42,18 +42,18 @@ class ReplicaSession(LocalSession):
         if not transaction.is_open or statement.verb not in LOCAL_VERBS:
             return super().run_here(statement, values, definitions, leader_sql, substitute)
         transaction.check_alive()
-        if transaction.work is None and transaction.is_deferred:
+        if transaction.replayable is None and transaction.is_deferred:
             return "a deferred transaction reads from the leader until its first write"
-        self._overlays.is_needed |= substitute is None
-        if transaction.work is None:
+        self._overlays.has_called_functions |= substitute is None
+        if transaction.replayable is None:
             self.run(_TAKE_LOCK, ())
-        work = transaction.work
-        assert isinstance(work, ReplicaTransaction)
-        if work.has_missed_replica and substitute is None:
-            self._guarded(self._continue_with, work.replay_on_replica)
-        if not work.is_on_replica:
-            reason = f"this transaction runs on the leader because {work.obstacle}"
-            if work.is_obstacle_passing and substitute is None:
+        replayable = transaction.replayable
+        assert isinstance(replayable, ReplicaTransaction)
+        if replayable.has_missed_replica and substitute is None:
+            self._guarded(self._continue_with, replayable.replay_on_replica)
+        if not replayable.is_on_replica:
+            reason = f"this transaction runs on the leader because {replayable.obstacle}"
+            if replayable.is_obstacle_transient and substitute is None:
                 raise errors.NotReady(f"this query needs the replica, so call rollback() and retry: {reason}")
             return reason
         query = QueryWithDefinitions(statement, values, definitions, substitute)
@@ -62,14 +62,14 @@ class ReplicaSession(LocalSession):
             raise outcome
         return outcome
 
-    def _make_work(self) -> ReplicaTransaction:
-        self._last_work = ReplicaTransaction(
+    def _make_replayable(self) -> ReplicaTransaction:
+        self._last_replayable = ReplicaTransaction(
             self._route, self._overlays, foreign_keys=self.foreign_keys, is_patient=self.has_definitions
         )
-        return self._last_work
+        return self._last_replayable
 
     def _clean_up(self) -> None:
         super()._clean_up()
-        if self._last_work is not None and self.transaction.work is None:
-            self._last_work.close_overlay()
-            self._last_work = None
+        if self._last_replayable is not None and self.transaction.replayable is None:
+            self._last_replayable.close_overlay()
+            self._last_replayable = None

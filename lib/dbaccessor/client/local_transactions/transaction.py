@@ -61,14 +61,14 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     """A transaction that begins on the replica, and may move to the leader once, permanently.
 
     With `is_patient`, it waits briefly for a replica that is not ready. `obstacle` is the reason why it is not on the
-    replica, and `is_obstacle_passing` is True if the reason is transient, so that a retry might run there.
+    replica, and `is_obstacle_transient` is True if the reason is transient, so that a retry might run there.
     `has_missed_replica` is True if it began on the leader instead of waiting.
     """
 
     def __init__(self, route: SessionRoute, overlays: Overlays, *, foreign_keys: bool, is_patient: bool) -> None:
         super().__init__(route, replays=True, foreign_keys=foreign_keys)
         self.obstacle = ""
-        self.is_obstacle_passing = False
+        self.is_obstacle_transient = False
         self.has_missed_replica = False
         self._session_route = route
         self._overlays = overlays
@@ -127,7 +127,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             self._overlay = None
 
     def _has_full_patience(self) -> bool:
-        return self._is_patient and self._overlays.is_needed
+        return self._is_patient and self._overlays.has_called_functions
 
     def _find_replica(self) -> None:
         self._replica_client = None
@@ -200,11 +200,11 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
                 connection.name
             )  # New connections load the current statistics.
             self._begin_again()
-            self._temporary = True
+            self._close_on_release = True
         except sqlite3.Error as error:
             self.close_overlay()
             self._leave_replica_after(error)
-            self.has_missed_replica = self.is_obstacle_passing and not self._has_full_patience()
+            self.has_missed_replica = self.is_obstacle_transient and not self._has_full_patience()
             if self._is_patient and (replica_client.is_closed or replica_client.is_member_silent()):
                 self._begin_again()  # It then waits without the lock.
 
@@ -273,7 +273,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
 
     def _leave_replica(self, obstacle: str, *, is_transient: bool = False) -> None:
         self.obstacle = obstacle
-        self.is_obstacle_passing = is_transient
+        self.is_obstacle_transient = is_transient
         log.debug("running a transaction on the leader because %s", obstacle)
         self._release_overlay()
 

@@ -179,7 +179,7 @@ class SyncConnection(BaseConnection):
         The node does nothing else in the meantime. The response bypasses the decoder, which would buffer it in memory.
         """
         name = values.encode_text(database)
-        async with self.conversation(False, deadline_seconds):
+        async with self.conversation(deadline_seconds, changes=False):
             self.send(wire.HEADER.pack(len(name) // values.WORD, _DUMP, 0, 0) + name)
             words, kind, *_ = wire.HEADER.unpack(header := self._read(wire.HEADER.size))
             if kind != _FILES:

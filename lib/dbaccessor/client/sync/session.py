@@ -108,7 +108,7 @@ class Session:
 
     def abort_transaction(self) -> None:
         """Roll back what the transaction has done, and let its later statements and its commit fail."""
-        if self.transaction.work is not None or self.policy.defers:
+        if self.transaction.replayable is not None or self.policy.defers:
             self.transaction.failure = _INTERRUPTED
         self._clean_up()
 
@@ -131,8 +131,8 @@ class Session:
 
     def _clean_up(self) -> None:
         transaction = self.transaction
-        if not transaction.is_open or transaction.failure is not None or transaction.work is None:
-            transaction.work = None
+        if not transaction.is_open or transaction.failure is not None or transaction.replayable is None:
+            transaction.replayable = None
             self._route.close_borrowed()
         if self._snapshot is not None and (not transaction.is_open or transaction.failure is not None):
             self._snapshot.close()
@@ -155,23 +155,27 @@ class Session:
         self.transaction.is_open = False
         self._end_snapshot()
         self.transaction.check_alive()
-        if (work := self.transaction.work) is not None:
+        if (replayable := self.transaction.replayable) is not None:
             try:
-                run_blocking(work.commit())
+                run_blocking(replayable.commit())
             except errors.Refused as error:
-                if self.policy.keeps_refused_commit and error.code == errors.FOREIGN_KEY and self._keep_lock(work):
+                if (
+                    self.policy.keeps_refused_commit
+                    and error.code == errors.FOREIGN_KEY
+                    and self._keep_lock(replayable)
+                ):
                     self.transaction.is_open = True
                 else:
                     self._roll_back()
                 raise
             finally:
                 last_write.note()
-            self.transaction.work = None
-            work.release()
+            self.transaction.replayable = None
+            replayable.release()
 
-    def _keep_lock(self, work: ReplayableTransaction[SyncConnection]) -> bool:
+    def _keep_lock(self, replayable: ReplayableTransaction[SyncConnection]) -> bool:
         """Return whether the transaction is still open after its COMMIT was rejected."""
-        if (connection := work.connection) is None:
+        if (connection := replayable.connection) is None:
             return False
         try:
             run_blocking(connection.ask(_STILL_LOCKS, wire.Result, self._limits.wait_seconds))
@@ -188,9 +192,9 @@ class Session:
     def _roll_back(self) -> None:
         self.transaction.is_open = False
         self._end_snapshot()
-        if (work := self.transaction.work) is not None:
-            self.transaction.work = None
-            run_blocking(work.roll_back(ROLLBACK_SECONDS))
+        if (replayable := self.transaction.replayable) is not None:
+            self.transaction.replayable = None
+            run_blocking(replayable.roll_back(ROLLBACK_SECONDS))
 
     def _read_alone(self, call: Call) -> Outcome:
         retries = BlockingRetries(time.monotonic() + self._limits.wait_seconds, retry_on=errors.LATER)
@@ -217,17 +221,17 @@ class Session:
 
     def _run_in_transaction(self, transaction: SyncTransaction, call: Call) -> Outcome:
         transaction.check_alive()
-        if transaction.work is None and self.policy.defers:
+        if transaction.replayable is None and self.policy.defers:
             if transaction.is_deferred and not transaction.expects_write and call.statement.kind is not Kind.WRITE:
                 return self._run_without_lock(transaction, call)
             self._upgrade_to_write_lock(transaction)
         try:
-            if transaction.work is None:
+            if transaction.replayable is None:
                 return self._run_first(transaction, call)
             transaction.failure = _INTERRUPTED
-            outcome = run_blocking(transaction.work.run(call))
+            outcome = run_blocking(transaction.replayable.run(call))
         except errors.DbAccessorError as error:
-            if transaction.work is not None:  # Otherwise nothing has happened yet.
+            if transaction.replayable is not None:  # Otherwise nothing has happened yet.
                 self._note_failure(transaction, error)
             raise
         transaction.failure = None
@@ -235,9 +239,9 @@ class Session:
 
     def _run_series(self, calls: Sequence[Call]) -> list[Result] | None:
         transaction = self.transaction
-        if transaction.work is None:  # It has ended, or has failed.
+        if transaction.replayable is None:  # It has ended, or has failed.
             return None
-        return self._continue_with(transaction.work.run_series, calls)
+        return self._continue_with(transaction.replayable.run_series, calls)
 
     def _continue_with(self, step: Callable[[*_Arguments], Coroutine[Any, Any, _T]], *arguments: *_Arguments) -> _T:
         """Run a step of the transaction that holds the write lock. Any exception ends the transaction."""
@@ -280,22 +284,24 @@ class Session:
         self._check_lock(lock_seconds)
         if snapshot is None and not transaction.unsent_savepoints:
             return
-        work = self._make_work()
-        last_commit = run_blocking(Writer(self._route, self.foreign_keys, lock_seconds).begin_with(work, LAST_COMMIT))
+        replayable = self._make_replayable()
+        last_commit = run_blocking(
+            Writer(self._route, self.foreign_keys, lock_seconds).begin_with(replayable, LAST_COMMIT)
+        )
         try:
-            work.adopt_journal(Journal())
+            replayable.adopt_journal(Journal())
             if snapshot is not None:
-                run_blocking(snapshot.hand_over(work, last_commit))
+                run_blocking(snapshot.hand_over(replayable, last_commit))
             for savepoint in transaction.unsent_savepoints:
-                if isinstance(outcome := run_blocking(work.run(Call(savepoint, ()))), errors.Refused):
+                if isinstance(outcome := run_blocking(replayable.run(Call(savepoint, ()))), errors.Refused):
                     raise outcome
         except errors.DbAccessorError:
-            run_blocking(work.roll_back(ROLLBACK_SECONDS))
+            run_blocking(replayable.roll_back(ROLLBACK_SECONDS))
             raise
-        transaction.work = work
+        transaction.replayable = replayable
         self._client.lock_holders[self._database] = transaction
 
-    def _make_work(self) -> ReplayableTransaction[SyncConnection]:
+    def _make_replayable(self) -> ReplayableTransaction[SyncConnection]:
         """Return the object that will run the open transaction's statements once it has the write lock."""
         return ReplayableTransaction(self._route, replays=True, foreign_keys=self.foreign_keys)
 
@@ -308,14 +314,14 @@ class Session:
 
     def _run_first(self, transaction: SyncTransaction, call: Call) -> Outcome:
         """Take the write lock, and run the statement. The transaction has begun once the outcome is confirmed."""
-        work = self._make_work()
-        outcome = run_blocking(Writer(self._route, self.foreign_keys, self.lock_seconds).begin_with(work, call))
+        replayable = self._make_replayable()
+        outcome = run_blocking(Writer(self._route, self.foreign_keys, self.lock_seconds).begin_with(replayable, call))
         transaction.failure = _INTERRUPTED
-        transaction.work = work
+        transaction.replayable = replayable
         self._client.lock_holders[self._database] = transaction
         if isinstance(outcome, errors.Refused):
             is_open = run_blocking(
-                work.run_with_replay(SyncConnection.is_in_transaction, deadline_seconds=self._limits.wait_seconds)
+                replayable.run_with_replay(SyncConnection.is_in_transaction, deadline_seconds=self._limits.wait_seconds)
             )
             if not is_open:
                 raise outcome

@@ -72,18 +72,18 @@ class Snapshot:
             if self._connection is None:
                 self.close()
 
-    async def hand_over(self, work: ReplayableTransaction[SyncConnection], last_commit: Outcome) -> None:
-        """Transfer the queries to `work`, which has just acquired the write lock and got `last_commit` for LAST_COMMIT.
+    async def hand_over(self, replayable: ReplayableTransaction[SyncConnection], last_commit: Outcome) -> None:
+        """Transfer the queries to `replayable`, which has just taken the write lock and read `last_commit`.
 
         Raises NotReady with the code BUSY_SNAPSHOT if the snapshot is outdated.
         """
-        writer = work.connection
+        writer = replayable.connection
         assert writer is not None
         if writer.caller_identity != self._caller_identity or await self._is_behind(last_commit):
             raise errors.NotReady(_OUTDATED, code=errors.BUSY_SNAPSHOT)
         if await self._end_unchanged(writer.name):
-            work.adopt_journal(self._journal.copy())
-        elif not await self._has_same_results(work.run):
+            replayable.adopt_journal(self._journal.copy())
+        elif not await self._has_same_results(replayable.run):
             raise errors.NotReady(_OUTDATED, code=errors.BUSY_SNAPSHOT)
 
     async def end(self) -> None:

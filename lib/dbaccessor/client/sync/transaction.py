@@ -17,7 +17,7 @@ class SyncTransaction(TransactionState):
     """A program's transaction, from `Session.begin` until `commit` or `roll_back`."""
 
     idle_seconds: float
-    work: ReplayableTransaction[SyncConnection] | None = None
+    replayable: ReplayableTransaction[SyncConnection] | None = None
     """The transaction on the leader. None until it has the write lock, and after it has ended."""
     failure: str | None = None
     """Why it cannot continue. Each statement sets this in advance, so that an exception cannot skip it."""
@@ -29,23 +29,23 @@ class SyncTransaction(TransactionState):
 
     def holds_lock(self) -> bool:
         """Return whether the transaction has the write lock, as far as it knows. Any thread may call this."""
-        work = self.work
-        connection = None if work is None else work.connection
+        replayable = self.replayable
+        connection = None if replayable is None else replayable.connection
         return self.is_open and connection is not None and connection.usable
 
     def claims_lock(self, other: SyncConnection) -> bool:
         """Return whether the transaction is lost, and can still be replayed. Any thread may call this."""
-        if (work := self.work) is None:
+        if (replayable := self.replayable) is None:
             return False
-        if (connection := work.connection) is not None:
+        if (connection := replayable.connection) is not None:
             is_lost = not connection.usable or connection.name != other.name
             if not is_lost or time.monotonic() - connection.used_at >= self.idle_seconds:
                 return False
-        return self.work is not None  # It may have just ended, and released its connection for that reason.
+        return self.replayable is not None  # It may have just ended, and released its connection for that reason.
 
     def check_alive(self) -> None:
         """Raise NotReady if the transaction is lost, so that a later statement does not silently begin a new one."""
-        connection = None if self.work is None else self.work.connection
+        connection = None if self.replayable is None else self.replayable.connection
         if (
             connection is not None
             and not connection.usable

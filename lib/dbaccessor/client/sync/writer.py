@@ -1,7 +1,7 @@
 """Acquires the write lock for a session's statement, taking turns with the other threads of the process.
 
-The coroutines in this module block instead of suspending. The session runs them with `finish`, and cleans up after any
-exception.
+The coroutines in this module block instead of suspending. The session runs them with `run_blocking`, and cleans up
+after any exception.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _RECENT_SECONDS = 0.1
 # A thread leaves the write lock queue this long before its deadline, so that the leader can report what is wrong.
 _LAST_ATTEMPT_SECONDS = 1.5
 
-_Work = ReplayableTransaction[SyncConnection]
+_Replayable = ReplayableTransaction[SyncConnection]
 
 
 class Writer:
@@ -39,30 +39,34 @@ class Writer:
         self._lock_seconds = self._wait_seconds if lock_seconds is None else lock_seconds
         self._lock_queue = route.client.lock_queues[route.database]
 
-    async def begin_with(self, work: _Work, call: Call) -> Outcome:
+    async def begin_with(self, replayable: _Replayable, call: Call) -> Outcome:
         """Begin the transaction with this statement, and return the statement's confirmed outcome."""
-        retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
-        return await retries.run(self._run_under_lock, work, retries, call)
+        retries = _LockRetries(replayable, self._wait_seconds, self._lock_seconds)
+        return await retries.run(self._run_under_lock, replayable, retries, call)
 
     async def autocommit(self, call: Call) -> Outcome:
         """Commit one statement, if possible in one round trip."""
         # The caller has seen nothing yet, so a lost statement is simply rerun instead of replayed.
-        work = ReplayableTransaction(self._route, replays=False, foreign_keys=self._foreign_keys)
-        if call.statement.counts_rows and (result := await self._commit_in_turn(work, call)):
+        replayable = ReplayableTransaction(self._route, replays=False, foreign_keys=self._foreign_keys)
+        if call.statement.counts_rows and (result := await self._commit_in_turn(replayable, call)):
             return result
-        retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
-        return await retries.run(self._commit_in_steps, work, retries, call)
+        retries = _LockRetries(replayable, self._wait_seconds, self._lock_seconds)
+        return await retries.run(self._commit_in_steps, replayable, retries, call)
 
-    async def _commit_in_turn(self, work: _Work, call: Call) -> Result | None:
+    async def _commit_in_turn(self, replayable: _Replayable, call: Call) -> Result | None:
         """Commit once few other threads have a write in flight, because each such write needs a connection."""
         queue = self._route.client.autocommit_queues[self._route.database]
-        retries = _LockRetries(work, self._wait_seconds, self._lock_seconds)
+        retries = _LockRetries(replayable, self._wait_seconds, self._lock_seconds)
         place = Place()
 
         async def attempt() -> Result | None:
-            if work.has_lost_commit:  # If it is lost again, a full transaction can tell whether size is the cause.
+            if (
+                replayable.has_lost_commit
+            ):  # If it is lost again, a full transaction can tell whether size is the cause.
                 return None
-            return await self._commit_in_one_request(work, retries, call, self._borrow_in_turn(queue, place, retries))
+            return await self._commit_in_one_request(
+                replayable, retries, call, self._borrow_in_turn(queue, place, retries)
+            )
 
         try:
             with place.occupied:
@@ -80,7 +84,7 @@ class Writer:
         return self._route.borrow(retries.deadline, writes=True)
 
     async def _commit_in_one_request(
-        self, work: _Work, retries: _LockRetries, call: Call, connection: SyncConnection
+        self, replayable: _Replayable, retries: _LockRetries, call: Call, connection: SyncConnection
     ) -> Result | None:
         """Try to commit in one round trip. None means that nothing was done."""
         is_recent = time.monotonic() - connection.used_at < _RECENT_SECONDS
@@ -89,7 +93,7 @@ class Writer:
             self._route.release(connection)
         elif sharing.is_possible(connection, call.statement):
             seconds = sharing.LOCK_WAIT_SECONDS + self._route.limits.statement_seconds
-            result = await work.commit_shared(
+            result = await replayable.commit_shared(
                 connection,
                 call,
                 deadline=retries.deadline,
@@ -98,34 +102,34 @@ class Writer:
                 has_quorum=self._route.has_quorum,
             )
         elif call.statement.embeddable and is_recent and self._lock_queue.is_empty():
-            result = await work.commit_on_older_node(connection, call)
-            work.release()
+            result = await replayable.commit_on_older_node(connection, call)
+            replayable.release()
         else:
             self._route.release(connection)
         return result
 
-    async def _commit_in_steps(self, work: _Work, retries: _LockRetries, call: Call) -> Outcome:
-        outcome = await self._run_under_lock(work, retries, call)
+    async def _commit_in_steps(self, replayable: _Replayable, retries: _LockRetries, call: Call) -> Outcome:
+        outcome = await self._run_under_lock(replayable, retries, call)
         if isinstance(outcome, errors.Refused):
-            await work.roll_back(ROLLBACK_SECONDS)
+            await replayable.roll_back(ROLLBACK_SECONDS)
             return outcome
         try:
-            await work.commit()
+            await replayable.commit()
         except errors.LATER:
-            work.release(close=True)
+            replayable.release(close=True)
             raise
-        work.release()
+        replayable.release()
         return outcome
 
-    async def _run_under_lock(self, work: _Work, retries: _LockRetries, call: Call) -> Outcome:
-        connection = await self._lock(work, retries)
+    async def _run_under_lock(self, replayable: _Replayable, retries: _LockRetries, call: Call) -> Outcome:
+        connection = await self._lock(replayable, retries)
         try:
-            return await work.run_first(connection, call, self._wait_seconds)
+            return await replayable.run_first(connection, call, self._wait_seconds)
         except errors.LATER:
-            work.release(close=True)
+            replayable.release(close=True)
             raise
 
-    async def _lock(self, work: _Work, retries: _LockRetries) -> SyncConnection:
+    async def _lock(self, replayable: _Replayable, retries: _LockRetries) -> SyncConnection:
         """Wait for the write lock, and return the connection that has it.
 
         Only the first thread in the queue asks the leader. The leader has its own queue, but it rejects a waiter after
@@ -136,15 +140,15 @@ class Writer:
             with place.occupied:
                 self._lock_queue.join(place)
                 retries.wait_in(self._lock_queue, place)
-                return await retries.run(self._try_to_lock, work, retries)
+                return await retries.run(self._try_to_lock, replayable, retries)
         finally:
             self._lock_queue.wake_first()
 
-    async def _try_to_lock(self, work: _Work, retries: _LockRetries) -> SyncConnection:
+    async def _try_to_lock(self, replayable: _Replayable, retries: _LockRetries) -> SyncConnection:
         """Begin the transaction, unless this process has a lost one, whose replay this write could break."""
-        connection = await work.begin(retries.deadline)
+        connection = await replayable.begin(retries.deadline)
         if self._route.is_reserved_for_replay(connection):
-            await work.roll_back()
+            await replayable.roll_back()
             raise LockNotGranted(
                 f"{NO_LOCK}: database is locked by another transaction in this process", code=errors.BUSY
             )
@@ -154,9 +158,9 @@ class Writer:
 class _LockRetries(BlockingRetries):
     """The retry loop for a write. `deadline` limits the wait for a leader, and a second deadline the lock wait."""
 
-    def __init__(self, work: _Work, wait_seconds: float, lock_seconds: float) -> None:
+    def __init__(self, replayable: _Replayable, wait_seconds: float, lock_seconds: float) -> None:
         now = time.monotonic()
-        super().__init__(now + wait_seconds, lambda: work.retries_exhausted, errors.LATER)
+        super().__init__(now + wait_seconds, lambda: replayable.retries_exhausted, errors.LATER)
         self._last_attempt_at = now + min(wait_seconds, lock_seconds) - _LAST_ATTEMPT_SECONDS
         self._lock_deadline = now + lock_seconds
         self._wait_seconds = wait_seconds

@@ -127,7 +127,7 @@ class BaseConnection(WireConnection):
         return (await self.ask(MEMBERS, wire.Members, deadline_seconds)).members
 
     async def leader_and_members(self) -> tuple[tuple[int, str] | None, tuple[Member, ...]]:
-        async with self.conversation(False, None):
+        async with self.conversation(None, changes=False):
             self.send(encode(LEADER) + encode(MEMBERS))
             first = await self.receive()
             second = await self.receive()
@@ -162,7 +162,7 @@ class BaseConnection(WireConnection):
         if statement.kind is Kind.CONTROL:
             self._knows_schema = False
             self.previous_rowid.forget_schema()
-        async with self.conversation(True, deadline_seconds):
+        async with self.conversation(deadline_seconds, changes=True):
             self.send(request)
             response = await self.receive()
             if isinstance(response, wire.Failure) and response.code == errors.ERROR and statement.verb == "COMMIT":
@@ -175,7 +175,7 @@ class BaseConnection(WireConnection):
         """Take the write lock and run a short internal query in one round trip. Return its rows or its error."""
         self._knows_schema = False
         self.previous_rowid.forget_schema()
-        async with self.conversation(True, deadline_seconds):
+        async with self.conversation(deadline_seconds, changes=True):
             self.send(pipeline.LOCK + query)
             lock_response = await self.receive()
             if isinstance(lock_response, wire.Failure):
@@ -193,7 +193,7 @@ class BaseConnection(WireConnection):
     async def query_around_rollback(self, query: bytes, deadline_seconds: float) -> tuple[Value, Value]:
         """Roll back a read transaction, and return a short query's value from before and after, in one round trip."""
         self._knows_schema = False
-        async with self.conversation(False, deadline_seconds):
+        async with self.conversation(deadline_seconds, changes=False):
             try:
                 self.send(query + _ROLLBACK + query)
                 before = await self.read_rows()
@@ -214,7 +214,7 @@ class BaseConnection(WireConnection):
     ) -> tuple[wire.Result, Rows]:
         """Send a committing request followed by a short internal query. Return both results."""
         data = encode(commit) + encode_query(sql, values)
-        async with self.conversation(True, deadline_seconds, is_statement=True):
+        async with self.conversation(deadline_seconds, changes=True, is_statement=True):
             self.send(data)
             commit_response = await self.receive()
             if isinstance(commit_response, wire.Failure):
@@ -292,7 +292,7 @@ class BaseConnection(WireConnection):
             before = pipeline.REFRESH
         if statement.verb in ("CREATE", "ALTER", "ROLLBACK"):
             self.previous_rowid.forget_schema()
-        async with self.conversation(False, seconds, is_statement=True):
+        async with self.conversation(seconds, changes=False, is_statement=True):
             try:
                 self.has_pipelined_queries = statement.kind is Kind.READ or statement.returning
                 outcome_and_members = await pipeline.run_between(
@@ -341,7 +341,7 @@ class BaseConnection(WireConnection):
             await self._enlarge(deadline_seconds)
         if not statement.needs_description:
             return ask
-        async with self.conversation(False, deadline_seconds):
+        async with self.conversation(deadline_seconds, changes=False):
             self.send(encode_query(wide_rows.QUERY, (ask,)))
             names = await pipeline.read_description(self)
         return pipeline.narrow(statement, names)[0]

@@ -38,7 +38,7 @@ async def commit(
     """
     query = await connection.vet_batch(write, query, argument, deadline_seconds)
     query_request = wire.Request(RequestType.QUERY_SQL, (0, query), (argument,))
-    async with connection.conversation(changes=True, deadline_seconds=deadline_seconds):
+    async with connection.conversation(deadline_seconds, changes=True):
         if not connection.needs_separate_begin:
             begin_and_write = wire.Request(RequestType.EXEC_SQL, (0, f"{pipeline.LOCK_SQL}; {write}"), (argument,))
             try:

@@ -58,7 +58,7 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
         wire.encode(_request(f"SAVEPOINT {savepoint}")) + call.request + check
         for savepoint, call in zip(savepoints, calls, strict=True)
     )
-    async with connection.conversation(False, seconds):
+    async with connection.conversation(seconds, changes=False):
         connection.has_pipelined_queries = True
         connection.send(requests)
         all_responses = [await _read_responses(connection, call) for call in calls]

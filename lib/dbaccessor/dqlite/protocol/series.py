@@ -47,7 +47,7 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
     sql_tokens = tokens.split(statement.sql)
     guarded_sql = f"{_GUARD}; {statement.sql[sql_tokens[0].start : sql_tokens[-1].end]}"
     requests = b"".join(_request(guarded_sql, call.params) for call in calls)
-    async with connection.conversation(False, seconds, is_statement=True):
+    async with connection.conversation(seconds, changes=False, is_statement=True):
         try:
             connection.send(_request(_BEGIN) + requests)
             connection.expect(await connection.receive(), wire.Result, changes=False)

@@ -81,7 +81,7 @@ class WireConnection:
         self.asked_at = self.led_at = self.now()
 
     def conversation(
-        self, changes: bool, deadline_seconds: float | None, *, is_statement: bool = False
+        self, deadline_seconds: float | None, *, changes: bool, is_statement: bool = False
     ) -> _Conversation:
         """Reserve the connection for one request and its whole response.
 
@@ -94,7 +94,7 @@ class WireConnection:
     ) -> _R:
         """Reserve the connection, send one request and return its response. Raises DbAccessorError."""
         data = encode(request)
-        async with self.conversation(changes, deadline_seconds):
+        async with self.conversation(deadline_seconds, changes=changes):
             self.send(data)
             return self.expect(await self.receive(), expected, changes=changes)
 
@@ -166,7 +166,7 @@ class WireConnection:
         return Result.of(statement, self.expect(await self.receive(), wire.Result, changes=False), rows)
 
     async def ask_rows(self, request: bytes, deadline_seconds: float | None) -> Rows:
-        async with self.conversation(False, deadline_seconds):
+        async with self.conversation(deadline_seconds, changes=False):
             self.send(request)
             return await self.read_rows()
 

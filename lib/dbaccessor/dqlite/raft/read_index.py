@@ -109,8 +109,8 @@ class Indexes:
                 self._changed = index
         self._sent = max(self._sent, append.last_index)
 
-    def record_received(self, sender: int, message: Message, is_taken: Callable[[], bool]) -> None:
-        """Call this before forwarding the message. `is_taken` returns whether the node has read it by now."""
+    def record_received(self, sender: int, message: Message, is_delivered: Callable[[], bool]) -> None:
+        """Call this before forwarding the message. `is_delivered` returns whether the node has read it by now."""
         if message.kind == APPEND_ENTRIES:
             append = AppendEntries.of(message)
             self.committed = max(self.committed, (append.term, append.commit_index))

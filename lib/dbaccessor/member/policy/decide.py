@@ -61,7 +61,7 @@ def decide(view: View) -> Action:
     if identity is None:
         if not view.disk.has_files:
             return _decide_without_data(view, conf)
-        if conf.bootstrapped or view.holders:
+        if conf.bootstrapped or view.peers_with_data:
             return _put_aside_if_leader_exists(view, reasons.UNKNOWN_OWNER, None)
         return PutAside(reasons.UNKNOWN_OWNER)
     if identity.state == "left" and identity.controller_id == conf.controller_id and _is_same_cluster(identity, conf):
@@ -136,7 +136,7 @@ def _decide_after_data_loss(view: View, conf: ControllerConf, identity: Identity
 
 
 def _leaders(view: View) -> list[Peer]:
-    return [peer for peer in view.holders if peer.leader and peer.leader == peer.name]
+    return [peer for peer in view.peers_with_data if peer.leader and peer.leader == peer.name]
 
 
 def _is_same_cluster(identity: Identity, conf: ControllerConf) -> bool:
@@ -185,7 +185,7 @@ def _followers_of_other_leader(view: View, identity: Identity) -> list[Peer]:
 
     A peer that still names this node as its leader does not count: it has not yet noticed that this node has stopped.
     """
-    return [p for p in view.holders if p.leader not in ("", identity.name) and p.epoch == identity.epoch]
+    return [p for p in view.peers_with_data if p.leader not in ("", identity.name) and p.epoch == identity.epoch]
 
 
 def _decide_without_data(view: View, conf: ControllerConf) -> Action:
@@ -197,8 +197,8 @@ def _decide_without_data(view: View, conf: ControllerConf) -> Action:
     if not view.peers_asked:
         return Wait("peers", reasons.checking_cluster(conf))
     is_designated = conf.bootstrap_controller == conf.controller_id
-    had_data = conf.cluster_uuid in view.disk.held
-    if is_designated and not conf.bootstrapped and not had_data and not view.holders:
+    had_data = conf.cluster_uuid in view.disk.past_cluster_uuids
+    if is_designated and not conf.bootstrapped and not had_data and not view.peers_with_data:
         return Bootstrap(reasons.bootstrapping(conf))
     if not conf.others:
         if conf.bootstrapped or had_data:
@@ -210,7 +210,7 @@ def _decide_without_data(view: View, conf: ControllerConf) -> Action:
 
 def _decide_join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | Wait:
     """Join through the leader of the newest epoch. `resuming` means that an earlier join was interrupted."""
-    holders = [p for p in view.holders if p.superseded is None]
+    holders = [p for p in view.peers_with_data if p.superseded is None]
     members = holders if resuming else cluster_identity.joinable_peers(conf, holders)
     if isinstance(members, Wait):
         return members

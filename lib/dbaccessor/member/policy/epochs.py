@@ -32,7 +32,7 @@ def rival_of(one: Epoch | None, other: Epoch | None) -> bool:
 
 def rival_notice(view: View, identity: Identity) -> Wait | None:
     """Return a Wait if any peer is in a rival epoch: the cluster has split, and an operator must choose one side."""
-    for peer in view.holders:
+    for peer in view.peers_with_data:
         if rival_of(identity.epoch, peer.epoch):
             return Wait(
                 "epoch",

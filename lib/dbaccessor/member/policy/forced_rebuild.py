@@ -63,7 +63,7 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
 
 def _check_epoch_and_leader(view: View, identity: Identity) -> str | None:
     """Return a refusal if a peer follows a leader, or if a newer or rival epoch exists."""
-    for peer in view.holders:
+    for peer in view.peers_with_data:
         if peer.leader:
             following = f"{view.named(peer.controller_id)} is following {peer.leader}"
             return f"the cluster has a quorum: {following}; fix the connection to it"
@@ -90,7 +90,7 @@ def _check_is_voter(role: str, identity: Identity, voters: frozenset[str]) -> st
 def _check_log_is_newest(view: View, identity: Identity, running: Running) -> str | None:
     """Return a refusal if any member may have a newer log, even if its node is stopped."""
     advice = remedies.for_mode(view.conf)
-    same_epoch = [p for p in view.holders if p.epoch == identity.epoch and p.superseded is None]
+    same_epoch = [p for p in view.peers_with_data if p.epoch == identity.epoch and p.superseded is None]
     for peer in same_epoch:
         if peer.last.index or peer.empty:
             continue
@@ -118,7 +118,7 @@ def _check_log_is_newest(view: View, identity: Identity, running: Running) -> st
 
 def _check_quorum_is_lost(view: View, identity: Identity, voters: frozenset[str]) -> str | None:
     """Return a refusal if the responding voters form a quorum, in which case they can elect a leader unaided."""
-    running_ids = {p.controller_id for p in view.holders if p.running and p.epoch == identity.epoch}
+    running_ids = {p.controller_id for p in view.peers_with_data if p.running and p.epoch == identity.epoch}
     responding_voters = [v for v in voters if v == identity.name or controller_of(v) in running_ids]
     if len(responding_voters) < quorum.quorum(len(voters)):
         return None

@@ -193,7 +193,7 @@ def no_member_found(view: View, conf: ControllerConf, *, resuming: bool) -> tupl
 
 def _no_member_remedy(view: View, conf: ControllerConf, *, resuming: bool) -> str:
     advice = remedies.for_mode(conf)
-    if conf.cluster_uuid in view.disk.held and not resuming:
+    if conf.cluster_uuid in view.disk.past_cluster_uuids and not resuming:
         return f"start one of the others; if all have put their data aside, use {advice.recover} with those directories"
     if conf.bootstrapped and conf.mode is Mode.STANDALONE and not resuming:
         return f"the other members must also be started{advice.bootstrap}"

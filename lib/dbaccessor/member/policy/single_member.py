@@ -89,7 +89,7 @@ def _is_departed_and_silent(peer: Peer, view: View) -> bool:
 
 def _check_leader_or_rival(view: View, identity: Identity) -> Wait | None:
     """Return a Wait if any peer follows a leader, or is in a rival epoch."""
-    for peer in view.holders:
+    for peer in view.peers_with_data:
         if peer.leader:
             return Wait("leader", f"no leader here, but {view.named(peer.controller_id)} is following {peer.leader}")
     return epochs.rival_notice(view, identity)
@@ -98,7 +98,7 @@ def _check_leader_or_rival(view: View, identity: Identity) -> Wait | None:
 def _check_election(view: View, identity: Identity, running: Running) -> Wait | None:
     """Return a Wait if all members are running in this node's epoch, and so should soon elect a leader."""
     others = {controller_of(name) for name in view.members} - {identity.controller_id}
-    running_ids = {peer.controller_id for peer in view.holders if peer.running and peer.epoch == identity.epoch}
+    running_ids = {peer.controller_id for peer in view.peers_with_data if peer.running and peer.epoch == identity.epoch}
     is_recent = running.silent_seconds < _ELECTION_HOLD_TIMES * view.hold_seconds
     return Wait("leader", ELECTION) if is_recent and others and others <= running_ids else None
 
@@ -149,7 +149,7 @@ def _check_replaced_data(view: View, conf: ControllerConf) -> Wait | None:
     if identity is None or view.running is None:
         return None
     local = Peer(identity.controller_id, name=identity.name, last=view.running.last, members=view.last_members)
-    nodes = [local, *(peer for peer in view.holders if peer.epoch == identity.epoch)]
+    nodes = [local, *(peer for peer in view.peers_with_data if peer.epoch == identity.epoch)]
     newest = max(nodes, key=lambda node: node.last)
     listed_ids = set(map(controller_of, newest.members))
     replaced_ids = [n.controller_id for n in nodes if n.controller_id in listed_ids and n.name not in newest.members]

@@ -19,7 +19,7 @@ class Disk:
     - `copied`: the data directory is not the one that was created for this identity, or has lost its marker
     - `last`: where the log of the stopped node ends; unknown until the node has been stopped for `View.hold_seconds`
     - `damage`: why libdqlite refused to start on the data, or what is missing from a copy
-    - `held`: the clusters whose data this controller once had
+    - `past_cluster_uuids`: the clusters whose data this controller once had
     """
 
     identity: Identity | None = None
@@ -28,7 +28,7 @@ class Disk:
     copied: bool = False
     last: LastEntry = NO_ENTRY
     damage: str = ""
-    held: tuple[str, ...] = ()
+    past_cluster_uuids: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -144,6 +144,6 @@ class View:
         return remedies.named(self.conf, controller_ids)
 
     @property
-    def holders(self) -> list[Peer]:
+    def peers_with_data(self) -> list[Peer]:
         """Return the responding peers that hold this cluster's data."""
         return [p for p in self.peers if p.answers and p.same_cluster and p.holds_data]

@@ -86,9 +86,9 @@ def wait_for_restored(view: View, identity: Identity) -> Wait | None:
     A silent machine delays that check by ten seconds. If the others elected a leader in the meantime, the restored
     member would have to withdraw.
     """
-    if any(peer.running for peer in view.holders):
+    if any(peer.running for peer in view.peers_with_data):
         return None
-    for peer in view.holders:
+    for peer in view.peers_with_data:
         epoch = peer.tentative_epoch
         if epoch is not None and epoch.cluster_id == identity.epoch.cluster_id and epoch.number > identity.epoch.number:
             reason = f"{view.noun} {peer.controller_id} has restored data and is still checking with the other members"

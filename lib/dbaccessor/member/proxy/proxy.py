@@ -292,7 +292,7 @@ class Proxy:
         )
         connection.pump.is_draining = self.drain.is_active
         if raft_listener is not None:
-            raft_listener.is_taken = connection.pump.has_delivered_all
+            raft_listener.is_delivered = connection.pump.has_delivered_all
             raft_listener.is_backed_up = connection.pump.is_backed_up
         try:
             await connection.pump.run()

@@ -94,7 +94,7 @@ def test_request_that_arrives_after_its_mark_was_resolved_never_commits(other, l
         prune(other, monkeypatch)
 
     async def deliver(connection):
-        async with connection.conversation(True, 5):
+        async with connection.conversation(5, changes=True):
             connection.send(lost[0])
             return await connection.receive()
 
@@ -169,13 +169,13 @@ def test_replay_that_changes_a_rowid_the_program_has_read_commits_nothing(db, ot
 @pytest.mark.parametrize("is_idle_too_long", [False, True])
 def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, other, is_idle_too_long):
     db.execute(ADD)
-    db._session.transaction.work.connection.close()
+    db._session.transaction.replayable.connection.close()
 
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=True, timeout=0.05)) as beside:
         with pytest.raises(dbapi.Unavailable, match="database is locked"):
             beside.execute(ADD)
         if is_idle_too_long:
-            db._session.transaction.work.connection.used_at -= 3600
+            db._session.transaction.replayable.connection.used_at -= 3600
         else:
             db.commit()
         beside.execute(ADD)
@@ -185,7 +185,7 @@ def test_a_lost_transaction_keeps_the_write_lock_within_its_process(empty, db, o
 
 def test_a_write_that_gives_way_to_a_replay_is_not_in_doubt(empty, db, lose):
     db.execute(ADD)
-    db._session.transaction.work.connection.close()
+    db._session.transaction.replayable.connection.close()
     lost = lose(b"ROLLBACK", arrives=True)
 
     beside = dbaccessor.connect(**empty, autocommit=True, timeout=0.05)

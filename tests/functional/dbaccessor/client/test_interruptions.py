@@ -199,7 +199,7 @@ class WriteInTransaction(Story):
 class Replay(WriteInTransaction):
     def prepare(self):
         super().prepare()
-        self.db._session.transaction.work.connection.close()
+        self.db._session.transaction.replayable.connection.close()
 
 
 class Commit(WriteInTransaction):

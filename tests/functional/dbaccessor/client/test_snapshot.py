@@ -276,7 +276,7 @@ def test_overlapping_readers_cause_no_leader_change(three, open_seconds, mib):
             for _ in range(4 * mib):
                 with begin_reading(writer):
                     writer.execute("REPLACE INTO t (rowid, x) VALUES (1, randomblob(1 << 18))")
-                    assert three.addresses[leader] in writer._session.transaction.work.connection.name
+                    assert three.addresses[leader] in writer._session.transaction.replayable.connection.name
         finally:
             done.set()
 

@@ -132,7 +132,7 @@ def fail_at_a_deferred_key(db):
 
 def fail_at_the_idle_limit(db):
     db.execute(INSERT, ("lost",))
-    connection = db._session.transaction.work.connection
+    connection = db._session.transaction.replayable.connection
     connection.used_at -= 3600
     connection.beat(60)
     return dbapi.Unavailable

@@ -96,7 +96,7 @@ def test_defining_a_function_takes_no_write_lock(db):
 
     db.create_function("regexp", 2, with_joker)
 
-    assert db._session.transaction.work is None
+    assert db._session.transaction.replayable is None
 
 
 def test_an_unsampled_function_that_differs_is_never_replaced(three, monkeypatch):
@@ -146,7 +146,7 @@ def test_transaction_is_replayed_only_if_the_builtin_regexp_gives_the_same_rows(
         with db.transaction():
             db.execute("DELETE FROM word WHERE 0")
             found = find(db, pattern)
-            db._session.transaction.work.connection.close()
+            db._session.transaction.replayable.connection.close()
             assert find(db, pattern) == found
 
     db.execute("DROP INDEX with_x")

@@ -66,7 +66,7 @@ ask("CREATE TABLE t (a)")
 def lose_before(verb):
     def wrapper(execute, sql, *arguments):
         if sql.startswith(verb):
-            connection.connection._session.transaction.work.connection.close()
+            connection.connection._session.transaction.replayable.connection.close()
             other._session._client.lock_holders.clear()  # It is then like another process, which does not wait.
             other.execute("INSERT INTO t VALUES ('other')")  # The replay then gives another rowid.
         return execute(sql, *arguments)

@@ -110,7 +110,7 @@ def test_forked_child_does_not_keep_the_lock_of_a_dropped_connection(served):
     db = dbaccessor.connect(directory(served))
     db.execute(busy_writer.INSERT)
 
-    with child_that_inherits(db._session.transaction.work.connection._stream._descriptor):
+    with child_that_inherits(db._session.transaction.replayable.connection._stream._descriptor):
         del db
         gc.collect()
         write(served, timeout=3)

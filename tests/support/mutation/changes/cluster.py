@@ -5,7 +5,7 @@ from mutation.change import Change
 CHANGES = (
     Change(
         "a second cluster is founded beside one that answers",
-        "dbaccessor.member.policy.situation:View.holders",
+        "dbaccessor.member.policy.situation:View.peers_with_data",
         "property(lambda view: [])",
         "tests/unit/dbaccessor/member/policy/test_decide.py::test_existing_cluster_is_joined_even_if_not_marked_bootstrapped",
     ),

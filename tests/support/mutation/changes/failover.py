@@ -38,7 +38,7 @@ async def changed(route, mark, caller_identity, deadline):
     Change(
         "a slow statement that has lost its leader is sent to the next one",
         "dbaccessor.dqlite.protocol.wire_connection:WireConnection.conversation",
-        "lambda self, *arguments, is_statement=False: original(self, *arguments)",
+        "lambda self, seconds, *, changes, is_statement=False: original(self, seconds, changes=changes)",
         f"{_TESTS}::test_a_slow_statement_is_not_sent_to_the_next_leader",
     ),
 )

@@ -65,7 +65,7 @@ def test_the_new_cluster_is_named_once():
         lead(OLD, dataclasses.replace(NEW, db_state=OLD.db_state)),
         lead(OLD, UnitBag("0", "10.0.0.4")),
         lead(OLD, UnitBag("1", "10.0.0.5")),
-        lead(OLD, dataclasses.replace(NEW, rendered=4)),
+        lead(OLD, dataclasses.replace(NEW, rendered_generation=4)),
         lead(OLD, UnitBag("5")),
     ],
     ids=[
@@ -85,11 +85,11 @@ def test_the_old_cluster_is_kept_while_a_unit_may_hold_its_data(proposal: topolo
 
 
 def test_waiting_unit_bootstraps_a_cluster_once_all_members_have_departed():
-    waited = dataclasses.replace(NEW, rendered=5, digest="x")
+    waited = dataclasses.replace(NEW, rendered_generation=5, digest="x")
     beside = dataclasses.replace(OLD, generation=5, units={"1": "control/1", "5": "control/5"}, departed=("0",))
 
     first = lead(beside, waited).app
-    second = lead(first, dataclasses.replace(waited, rendered=first.generation, digest=first.digest())).app
+    second = lead(first, dataclasses.replace(waited, rendered_generation=first.generation, digest=first.digest())).app
 
     assert (first.cluster_uuid, first.departed) == ("u-1", ("0", "1"))
     assert (second.cluster_uuid, second.bootstrap_controller) == ("u-2", "5")
@@ -133,7 +133,7 @@ def test_stale_unit_bag_does_not_revive_a_departed_id(machine: Machine):
 
     out = machine.run(
         machine.context.on.update_status(),
-        state(relation(app, OWN, unit1=UnitBag("1", "10.0.0.5", rendered=2)), "10.0.0.4/24"),
+        state(relation(app, OWN, unit1=UnitBag("1", "10.0.0.5", rendered_generation=2)), "10.0.0.4/24"),
     )
 
     assert app_bag(out).addresses == app.addresses

@@ -46,7 +46,9 @@ def lead(machine: Machine, *numbers: int) -> testing.State:
     """The first hook of the leader of a new application with so many units, and then what it left behind."""
     machine.units(*numbers)
     peers = {
-        f"unit{n}": UnitBag(str(n), f"10.0.0.{n + 4}", request=certificate_request().request) for n in numbers if n
+        f"unit{n}": UnitBag(str(n), f"10.0.0.{n + 4}", certificate_request=certificate_request().request)
+        for n in numbers
+        if n
     }
     return machine.run(machine.context.on.config_changed(), state(relation(**peers), "10.0.0.4/24"))
 
@@ -96,7 +98,7 @@ def test_a_hook_that_fails_leaves_neither_authority_nor_certificate_behind(machi
 
 def test_new_leader_keeps_the_existing_authority(machine: Machine):
     machine.units(0, 1, 2)
-    asking = UnitBag("2", "10.0.0.6", request=certificate_request().request)
+    asking = UnitBag("2", "10.0.0.6", certificate_request=certificate_request().request)
     given = state(relation(FOUNDED, OWN, unit1=UnitBag("1", "10.0.0.5"), unit2=asking), "10.0.0.4/24")
     given = dataclasses.replace(given, secrets={SECRET})
 
@@ -143,7 +145,7 @@ def test_a_renewed_certificate_is_put_in_place_without_waiting_for_the_node(
 
     first = own_bag(machine.run(machine.context.on.config_changed(), follower(PUBLISHED, OWN)))
     renewed, _, _ = issue(
-        PUBLISHED, AUTHORITY, {"0": CertificateRequest(first.request), "1": certificate_request()}, ("1",)
+        PUBLISHED, AUTHORITY, {"0": CertificateRequest(first.certificate_request), "1": certificate_request()}, ("1",)
     )
     waited = []
     monkeypatch.setattr("control_socket.wait_until_serving", lambda *_: waited.append(1))
@@ -211,7 +213,7 @@ def test_unit_waits_until_the_leader_signs_its_certificate(machine: Machine):
 
     assert isinstance(out.unit_status, ops.WaitingStatus)
     assert has_facts(out.unit_status.message, "leader", "sign", "certificate")
-    assert own_bag(out).request == REQUEST
+    assert own_bag(out).certificate_request == REQUEST
 
 
 @pytest.mark.parametrize("leader", [False, True])
@@ -250,7 +252,7 @@ def test_damaged_key_is_replaced_with_a_new_request(machine: Machine, damage: st
 
     out = machine.run(machine.context.on.update_status(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
 
-    request = own_bag(out).request
+    request = own_bag(out).certificate_request
     assert request != REQUEST
     assert fits(request, (machine.tls / "key.pem").read_text())
 
@@ -261,7 +263,7 @@ def test_key_from_a_killed_hook_is_kept_and_requested(machine: Machine):
     out = machine.run(machine.context.on.update_status(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
 
     assert (machine.tls / "key.pem").read_text() == other
-    assert fits(own_bag(out).request, other)
+    assert fits(own_bag(out).certificate_request, other)
 
 
 def test_mismatched_certificates_replace_no_file(machine: Machine):
@@ -310,7 +312,7 @@ def test_tls_files_are_readable_only_by_root(machine: Machine):
 def test_no_key_is_in_any_databag_log_or_status(machine: Machine, caplog: pytest.LogCaptureFixture):
     caplog.set_level(logging.DEBUG)
     machine.units(0, 1)
-    peer = UnitBag("1", "10.0.0.5", request=certificate_request().request)
+    peer = UnitBag("1", "10.0.0.5", certificate_request=certificate_request().request)
     out = machine.run(machine.context.on.config_changed(), state(relation(unit1=peer), "10.0.0.4/24"))
     out = machine.settle(machine.context.on.update_status(), out)
 
@@ -339,7 +341,7 @@ def test_leader_with_wrong_clock_reports_it_and_signs_nothing(machine: Machine, 
 
     monkeypatch.setattr("leader.datetime.datetime", Past)
     machine.units(0, 1, 2)
-    asking = UnitBag("2", "10.0.0.6", request=certificate_request().request)
+    asking = UnitBag("2", "10.0.0.6", certificate_request=certificate_request().request)
     given = state(relation(FOUNDED, OWN, unit1=UnitBag("1", "10.0.0.5"), unit2=asking), "10.0.0.4/24")
 
     out = machine.run(machine.context.on.start(), dataclasses.replace(given, secrets={SECRET}))

@@ -15,8 +15,8 @@ def entries(before: int, commit: int, *kinds: int, term: int = 7) -> Message:
     return Message(APPEND_ENTRIES, (term, before, term, commit, len(kinds), *described), 0)
 
 
-def acknowledge(indexes: Indexes, sender: int, index: int, *, is_taken: bool = True, term: int = 7) -> None:
-    indexes.record_received(sender, Message(APPEND_ENTRIES_RESULT, (term, 0, index), 0), lambda: is_taken)
+def acknowledge(indexes: Indexes, sender: int, index: int, *, is_delivered: bool = True, term: int = 7) -> None:
+    indexes.record_received(sender, Message(APPEND_ENTRIES_RESULT, (term, 0, index), 0), lambda: is_delivered)
 
 
 def leader(*, is_changing: bool = False, is_proven: bool = True) -> Indexes:
@@ -35,7 +35,7 @@ def indexes() -> Indexes:
 def test_an_entry_is_needed_from_its_first_acknowledgement_on(indexes: Indexes):
     assert indexes.report(7) == ReadIndex(7, needed=10, commit=10, changed=10)
     acknowledge(indexes, 2, 11)
-    acknowledge(indexes, 3, 11, is_taken=False)
+    acknowledge(indexes, 3, 11, is_delivered=False)
     acknowledge(indexes, 4, 11, term=6)
 
     report = indexes.report(7)

@@ -229,7 +229,7 @@ def violate(db, sql):
     db.execute("INSERT INTO post (body) VALUES ('before')")
     with pytest.raises(dbapi.IntegrityError) as error:
         db.execute(sql)
-    has_stayed = getattr(db._session.transaction.work, "is_on_replica", False)
+    has_stayed = getattr(db._session.transaction.replayable, "is_on_replica", False)
     seen = [str(error.value), error.value.sqlite_errorcode, content(db)]
     seen.append(db.execute("SELECT * FROM counters").fetchall())  # This moves the transaction.
     seen.append(content(db))
@@ -263,7 +263,7 @@ def test_executemany_keeps_the_rows_before_a_violation_and_stays_on_the_replica(
                 site.db.executemany(sql, [(title,) for title in titles])
         assert obstacle(site.db) is None
         if is_replayed:
-            site.db._session.transaction.work.connection.close()
+            site.db._session.transaction.replayable.connection.close()
 
     assert site.titles() == ["home", *"abcefg"]
 

@@ -76,7 +76,7 @@ def test_upsert_has_a_lastrowid_only_if_it_inserts_even_in_a_replay(site):
         assert site.db.execute("INSERT INTO history (rowid) VALUES (2)").lastrowid == 2
         assert [site.db.execute(upsert, [title]).lastrowid for title in ("news", "home")] == [2, None]
         assert obstacle(site.db) is None
-        site.db._session.transaction.work.connection.close()
+        site.db._session.transaction.replayable.connection.close()
 
     assert site.titles() == ["home", "news"]
 
@@ -244,7 +244,7 @@ def test_the_option_leaves_transactions_to_the_leader(site, round_trips):
 def test_local_statements_keep_a_transaction_from_counting_as_idle(site):
     with site.db.transaction():
         site.db.execute(ADD, ("news",))
-        connection = site.db._session.transaction.work.connection
+        connection = site.db._session.transaction.replayable.connection
         for sql in "SELECT 1", "SELECT twice(1)":
             before = time.monotonic()
             site.db.execute(sql)
@@ -279,7 +279,7 @@ def test_under_gevent_local_statements_let_other_greenlets_run(site):
 def test_abandoned_transaction_releases_the_replica(three, site):
     db = site.connect(idle_seconds=0.1)
     db.execute("BEGIN IMMEDIATE")
-    connection = db._session.transaction.work._overlay.connection
+    connection = db._session.transaction.replayable._overlay.connection
 
     three.wait_for_status(site.leader, lambda _: not connection.is_open)
 
@@ -342,7 +342,7 @@ def test_python_function_waits_for_the_replica_or_asks_for_a_retry(site, monkeyp
 @contextlib.contextmanager
 def without_replica(site, monkeypatch):
     """The member is gone, no transaction has called a function yet, and nothing may wait."""
-    site.db._session._overlays.is_needed = False
+    site.db._session._overlays.has_called_functions = False
     with monkeypatch.context() as patch:
         patch.setattr(site.db._session.reader, "use_replica", lambda: None)
         patch.setattr(type(site.db._session.reader), "state", LocalReads(on=False, reason="it cannot be reached"))
@@ -387,7 +387,7 @@ def test_a_transaction_waits_for_a_frozen_member_without_the_write_lock(three, s
     follower, wait, held_lock = (site.leader + 1) % 3, overlays.Overlays._wait, []
 
     def thaw(self):
-        held_lock.append(site.db._session._last_work.connection is not None)
+        held_lock.append(site.db._session._last_replayable.connection is not None)
         three.thaw(follower)
         return wait(self)
 
@@ -429,7 +429,7 @@ def test_a_transaction_that_has_lost_its_lock_commits_only_if_its_reads_still_ho
         site.db.execute("BEGIN")
         count = site.db.execute("SELECT count(*) FROM page").scalar()
         site.db.execute("INSERT INTO page (id, title) VALUES (?, ?)", (10 * count, "news" if count == 1 else "stale"))
-        site.db._session.transaction.work.connection.close()
+        site.db._session.transaction.replayable.connection.close()
         if other_title is None:
             site.db.commit()
         else:
@@ -443,7 +443,7 @@ def test_a_transaction_that_has_lost_its_lock_commits_only_if_its_reads_still_ho
 def test_a_transaction_that_has_used_a_python_function_is_not_replayed(site):
     site.db.execute("BEGIN")
     site.db.execute(ADD, (site.db.execute("SELECT twice(title) FROM page").scalar(),))
-    site.db._session.transaction.work.connection.close()
+    site.db._session.transaction.replayable.connection.close()
     with pytest.raises(dbapi.Unavailable, match=with_facts("retry", "functions")):
         site.db.commit()
 

@@ -127,10 +127,10 @@ def test_an_identity_or_data_forbids_a_bootstrap():
 def test_former_holder_of_the_data_never_bootstraps_again(addresses):
     """The bootstrap controller lost its data, "bootstrapped" is not published yet, and the others are down."""
     c = conf(bootstrapped=False, db_bind_addresses=addresses)
-    action = decide(View(conf=c, disk=Disk(held=(UUID,)), peers=(silent("1"), silent("2"))))
+    action = decide(View(conf=c, disk=Disk(past_cluster_uuids=(UUID,)), peers=(silent("1"), silent("2"))))
     assert isinstance(action, Wait)
     assert "hactl recover" in action.remedy
-    assert isinstance(decide(View(conf=c, disk=Disk(held=("another",)))), Bootstrap)
+    assert isinstance(decide(View(conf=c, disk=Disk(past_cluster_uuids=("another",)))), Bootstrap)
 
 
 @pytest.mark.parametrize("addresses", [{"0": "10.0.0.10"}, {"0": "10.0.0.10", "1": "10.0.0.11"}])
@@ -139,7 +139,7 @@ def test_remedy_suggests_found_only_to_a_new_embedded_service(addresses):
 
     def remedy(application: str, *held: str) -> str:
         c = conf(application=application, db_bind_addresses=addresses)
-        action = decide(View(conf=c, disk=Disk(held=held), peers=(silent("1"),)))
+        action = decide(View(conf=c, disk=Disk(past_cluster_uuids=held), peers=(silent("1"),)))
         assert isinstance(action, Wait)
         return action.remedy
 

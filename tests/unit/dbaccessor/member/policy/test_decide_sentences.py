@@ -55,7 +55,7 @@ CONFS = (
 )
 DISKS = (
     Disk(),
-    Disk(held=("u",)),
+    Disk(past_cluster_uuids=("u",)),
     Disk(identity=ME),
     Disk(has_files=True),
     GOOD,
@@ -165,7 +165,7 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
             and not own(v).bootstrapped
             and own(v).bootstrap_controller == "0"
             and not holders(v)
-            and own(v).cluster_uuid not in v.disk.held
+            and own(v).cluster_uuid not in v.disk.past_cluster_uuids
             and v.peers_asked
             and own(v).local_address is not None
         ),
