@@ -107,6 +107,12 @@ def test_forced_removal_gives_a_running_unit_its_hooks_for_a_limited_time(run):
     assert not run.disk(0).exists()
     assert "--force" in str(run.client.call("debug-log", unit="controller/0", level="WARNING"))
 
+    # The deadline doesn't apply to a new unit with the same name.
+    run.client.call("remove-application", app="controller")
+    run.client.wait(lambda status: not status["applications"], 20, "the application's removal")
+    run.deploy()
+    assert list(run.client.units("controller")) == ["controller/0"]
+
 
 @pytest.mark.long
 def test_forced_removal_kills_a_paused_host_without_hooks(run):

@@ -121,6 +121,9 @@ class Daemon:
     def start_agent(self, unit: Unit) -> None:
         host_args = (self.home, unit.machine, unit.name, self.network)
         agent = Agent(self.model, unit, Container(*host_args, self.lxd) if self.lxd else Host(*host_args), self.log)
+        # An application that is deployed again reuses the unit names.
+        self._cut_off_at.pop(unit.name, None)
+        self._forced_out_at.pop(unit.name, None)
         self.agents[unit.name] = agent
         self._tasks[unit.name] = asyncio.create_task(self._supervise(agent))
 
