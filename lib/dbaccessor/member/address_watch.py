@@ -19,7 +19,7 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.protocol.connection import Role
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.peer_watch import PeerWatch
-from dbaccessor.member.policy import moves
+from dbaccessor.member.policy import moves, remedies
 from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.proxy import listener
 from dbaccessor.member.proxy.advertisement import Advertisement
@@ -147,7 +147,7 @@ class AddressWatch:
             for i, problem in self.peers.address_problems().items()
         } | {i: (reason, _MOVE_REMEDY) for i, reason in self._move_obstacles.items()}
         return self._loopback_waits(conf) + tuple(
-            (f"address of {i}", f"{conf.noun} {i}: {problems[i][0]}", problems[i][1])
+            (f"address of {i}", f"{remedies.named(conf, [i])}: {problems[i][0]}", problems[i][1])
             for i in conf.others
             if i in problems
         )

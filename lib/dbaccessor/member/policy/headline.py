@@ -40,7 +40,7 @@ def _describe_controller(status: Status) -> Line:
     is_blocked = bool(waits) and waits[0].for_ in _BLOCKING
     if cluster is None or not _is_serving(status):
         if cluster is not None and cluster.health == "no-quorum" and cluster.problem:
-            return Line("blocked" if cluster.advice else "waiting", _with_remedy(cluster.problem, cluster.advice))
+            return Line("blocked" if cluster.advice else "waiting", _describe_lost_quorum(cluster))
         conf_problems = [status.conf.problem] if status.conf.problem else []
         candidates = [*conf_problems, *notes, status.reason, f"controllerd is {status.state}"]
         text = without_node_ids(next(filter(None, candidates)), units=cluster.units if cluster is not None else {})
@@ -55,6 +55,12 @@ def _describe_controller(status: Status) -> Line:
     if not workers.ready:
         return Line("waiting", "the workers are opening their databases")
     return Line("active", "; ".join(filter(None, [_describe_local_member(cluster), *notes[:1], workers.note])))
+
+
+def _describe_lost_quorum(cluster: Cluster) -> str:
+    """Name the silent units only once, or `juju status` would cut off the remedy."""
+    names = cluster.problem.removeprefix("no quorum: ").removesuffix(" are not responding")
+    return _with_remedy(cluster.problem, cluster.advice.replace(f"revive {names}, or", "revive them, or"))
 
 
 def _describe_local_member(cluster: Cluster) -> str:

@@ -185,9 +185,11 @@ def no_quorum(
     if not lost_ids:
         return f"no quorum until {named(conf, silent)} {'has' if len(silent) == 1 else 'have'} started", ""
     if conf is not None and conf.pending_units and set(lost_ids) <= {*conf.removed, *conf.departed}:
-        is_only_survivor = set(members) <= {conf.controller_id, *lost_ids}
-        if not is_only_survivor or (conf.db_voters and conf.controller_id not in conf.db_voters):
-            return "no quorum: too many voters were removed", "unless a new unit has their storage, run rebuild-cluster"
+        surviving_ids = {conf.controller_id, *members} - set(lost_ids)
+        has_voter = not conf.db_voters or not surviving_ids.isdisjoint(conf.db_voters)
+        if len(surviving_ids) > 1 or not has_voter:
+            action = "rebuild-cluster" if has_voter else "recover-cluster"
+            return "no quorum: too many voters were removed", f"unless a new unit has their storage, run {action}"
         # `juju status` shows only 120 characters, which is not enough to name several units.
         count = len(conf.pending_units)
         awaited_units = f"{conf.pending_units[0]} has" if count == 1 else f"the {count} new units have"

@@ -91,7 +91,7 @@ def wait_for_restored(view: View, identity: Identity) -> Wait | None:
     for peer in view.peers_with_data:
         epoch = peer.tentative_epoch
         if epoch is not None and epoch.cluster_id == identity.epoch.cluster_id and epoch.number > identity.epoch.number:
-            reason = f"{view.noun} {peer.controller_id} has restored data and is still checking with the other members"
+            reason = f"{view.named(peer.controller_id)} has restored data and is still checking with the other members"
             return Wait(TOPIC, reason, "if this persists, see its status; to keep this member's data, stop that one")
     return None
 

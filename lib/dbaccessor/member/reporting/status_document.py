@@ -123,7 +123,8 @@ def _assess_health(
             return "no-quorum", wait.reason, wait.remedy
         if absent_members and not quorum.has_quorum(members, view.alive):
             missing_ids = [controller_of(m.name) for m in absent_members]
-            return "no-quorum", *remedies.no_quorum(conf, missing_ids, missing_ids, view.absences, rebooting_ids)
+            member_ids = [controller_of(m.name) for m in members]
+            return "no-quorum", *remedies.no_quorum(conf, missing_ids, member_ids, view.absences, rebooting_ids)
         return "no-quorum", "", ""  # With a quorum, an election needs no help.
     if rivals := natural_order.sort(view.rivals):
         return "degraded", *remedies.split(conf, rivals)

@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 
-from dbaccessor.member.policy import headline, stall_messages
+from dbaccessor.member.policy import headline, remedies, stall_messages
 from dbaccessor.member.policy.headline import Headline, Line
 from dbaccessor.status import GROWING, UNSETTLED
 from message_facts import has_facts
+from samples import situations
 from samples.statuses import typed
 
 REVIVE = "revive controller 2, or remove the units that are permanently lost"
@@ -105,6 +106,15 @@ def test_both_lines_report_reduced_fault_tolerance_during_a_replacement():
     shown = lines(cluster=cluster(ha=False, members=(member(1),), advice=GROWING))
 
     assert all(has_facts(line.text, "not HA", "new units") for line in (shown.controller, shown.cluster))
+
+
+def test_remedy_for_two_silent_units_fits_in_juju_status():
+    conf = situations.conf(units={"1": "controller/1", "2": "controller/2"})
+    problem, advice = remedies.no_quorum(conf, ["1", "2"], ["0", "1", "2"])
+
+    shown = lines(cluster=cluster(leader=None, health="no-quorum", problem=problem, advice=advice))
+
+    assert has_facts(shown.controller.text[:117], "controller/1", "controller/2", "revive", "permanently lost")
 
 
 def test_stall_and_leader_fit_in_juju_status_despite_other_problems():

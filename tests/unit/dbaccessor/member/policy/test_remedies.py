@@ -134,11 +134,15 @@ def test_new_unit_advises_a_repair_only_after_a_long_silence(seconds: float, adv
     assert bool(wait.remedy) == advises_repair
 
 
-@pytest.mark.parametrize(("members", "voters"), [("0123", "012"), ("012", "12")], ids=["two survive", "no voter does"])
-def test_pending_unit_is_not_said_to_restore_a_quorum_that_needs_a_rebuild(members: str, voters: str):
+@pytest.mark.parametrize(
+    ("members", "voters", "action"),
+    [("0123", "012", "rebuild-cluster"), ("012", "12", "recover-cluster")],
+    ids=["two survive", "no voter does"],
+)
+def test_pending_unit_is_not_said_to_restore_a_quorum_that_needs_a_repair(members: str, voters: str, action: str):
     waiting = situations.conf(removed=("1", "2"), pending_units=("ha/5",), db_voters=tuple(voters))
 
     problem, remedy = remedies.no_quorum(waiting, ["1", "2"], list(members))
 
     assert "resume" not in problem
-    assert "rebuild-cluster" in remedy
+    assert action in remedy
