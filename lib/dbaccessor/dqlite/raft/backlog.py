@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message
+from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESULT, Message
 
 
 class Backlog:
@@ -14,6 +14,7 @@ class Backlog:
     def __init__(self) -> None:
         self.commit_index = 0
         self.last_index = 0
+        self.acknowledged_index = 0  # The last entry that this node has acknowledged as a follower.
         self._term = 0
         # The payload size and last index of the largest message whose entries are not all committed.
         self._largest = (0, 0)
@@ -32,6 +33,13 @@ class Backlog:
         self.last_index = max(self.last_index, previous_index + count)
         if message.payload_bytes > self.largest_bytes(self.commit_index):
             self._largest = (message.payload_bytes, previous_index + count)
+
+    def record_sent(self, message: Message) -> None:
+        self.record(message)
+        if message.kind == APPEND_ENTRIES_RESULT:
+            _, rejected, last_stored, *_ = message.words
+            if last_stored and not rejected:
+                self.acknowledged_index = last_stored
 
     def largest_bytes(self, commit_index: int) -> int:
         """Return the size of the largest known message that has entries after `commit_index`, or 0."""

@@ -101,6 +101,6 @@ class _RaftTraffic:
 def _record_sent(terms: Terms | None, message: Message) -> None:
     if terms is not None:
         terms.progress.record_sent(message)
-        terms.backlog.record(message)
+        terms.backlog.record_sent(message)
         terms.following.record_sent(message)
         terms.indexes.record_sent(message)

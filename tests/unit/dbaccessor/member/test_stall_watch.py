@@ -4,7 +4,7 @@ import pytest
 
 from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.dqlite.raft.backlog import Backlog
-from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message
+from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESULT, Message
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.stall_watch import StallWatch
 from dbaccessor.network.handshake import Answer, RolesReport
@@ -58,6 +58,19 @@ def test_constant_backlog_is_not_a_stall_while_commits_complete():
     node = Node()
 
     assert not any(node.poll(at, LEADING, (at // 9, 100)) for at in range(60))
+
+
+@pytest.mark.parametrize("is_storing", [True, False])
+def test_old_commit_index_is_not_a_stall_while_the_follower_keeps_storing_entries(is_storing):
+    node = Node()
+    view = following(roles=RolesReport(lags=((100, 1), (101, 0), (102, 1))))
+
+    for n in range(12):
+        node.backlog.record_sent(Message(APPEND_ENTRIES_RESULT, (1, 0, 8 + n if is_storing else 0), 0))
+        node.backlog.record(Message(APPEND_ENTRIES, (1, 8 + n, 1, 7, 1), 5000))
+        stall = node.poll(2 * n, view)
+
+    assert (stall is None) == is_storing
 
 
 def test_election_does_not_restart_the_clock():
