@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from dbaccessor.member.policy import remedies, stall_messages
-from dbaccessor.status import GROWING, NOT_HA, UNSETTLED, Cluster, Headline, Line, Stall, Status, without_node_ids
+from dbaccessor.member.policy import remedies
+from dbaccessor.status import GROWING, NOT_HA, UNSETTLED, Cluster, Headline, Line, Status, without_node_ids
 
 # A disk fault or a failure to listen needs an operator, so the unit is "blocked" even if it appears to be serving.
 _BLOCKING: Final = ("disk", "listen")
@@ -49,7 +49,7 @@ def _describe_controller(status: Status) -> Line:
         return Line("blocked", notes[0])
     workers = status.workers
     if cluster.stall is not None and (workers.problem or not workers.ready):  # The stall is the likely cause.
-        return Line("blocked" if workers.problem else "waiting", _describe_stall(cluster.stall, cluster.advice))
+        return Line("blocked" if workers.problem else "waiting", _with_remedy(cluster.problem, cluster.advice))
     if workers.problem:
         return Line("blocked", _with_remedy(workers.problem, "see `hactl engine`"))
     if not workers.ready:
@@ -74,8 +74,9 @@ def _describe_local_member(cluster: Cluster) -> str:
 
 
 def _describe_cluster(cluster: Cluster) -> str:
-    if cluster.stall is not None:
-        return f"{cluster.health}: {_describe_stall(cluster.stall, cluster.advice)}"
+    dropped = [f"dropped {', '.join(cluster.dropped)}: keep their machines off"] if cluster.dropped else []
+    if cluster.stall is not None:  # Omit the roles, which would push the leader's name out of `juju status`.
+        return "; ".join([f"{cluster.health}: {cluster.problem}", cluster.advice, *dropped])
     roles = Counter(member.role for member in cluster.members)
     parts = [", ".join(f"{n} {role}{'' if n == 1 else 's'}" for role in _ROLES if (n := roles[role]))]
     if cluster.ha:
@@ -86,16 +87,10 @@ def _describe_cluster(cluster: Cluster) -> str:
     has_fault = cluster.problem or any(member.problem not in ("", UNSETTLED) for member in cluster.members)
     if cluster.health != "healthy" and has_fault:
         parts.append(f"{cluster.health}: {cluster.problem}" if cluster.problem else cluster.health)
-    if cluster.dropped:
-        parts.append(f"dropped {', '.join(cluster.dropped)}: keep their machines off")
+    parts += dropped
     if cluster.advice:
         parts.append(cluster.advice)
     return "; ".join(parts)
-
-
-def _describe_stall(stall: Stall, advice: str) -> str:
-    """Omit the stall's side effects, which would push the leader's name out of `juju status`."""
-    return _with_remedy(stall_messages.problem(stall), advice)
 
 
 def _describe_full_databases(status: Status) -> tuple[str, ...]:

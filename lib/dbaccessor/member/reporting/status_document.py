@@ -170,7 +170,7 @@ def _is_joining(member: Member, view: ClusterView, conf: ControllerConf | None) 
 def _add_stall(
     verdict: tuple[Health, str, str], view: ClusterView, conf: ControllerConf | None
 ) -> tuple[Health, str, str]:
-    """Put any stall first in the verdict. Other problems are kept, because they may be its cause."""
+    """Make any stall the verdict's problem. Other problems follow its remedy, because they may be its cause."""
     if view.stall is None:
         return verdict
     health, problem, advice = verdict
@@ -182,8 +182,7 @@ def _add_stall(
         remedies.named(conf, [controller_of(view.leader)]),
         can_stop_leader=quorum.has_quorum(view.members, follower_ids & working_ids),
     )
-    problems = [stall_messages.problem(view.stall), problem]
-    return "degraded", "; ".join(filter(None, problems)), "; ".join(filter(None, [remedy, advice]))
+    return "degraded", stall_messages.problem(view.stall), "; ".join(filter(None, [remedy, problem, advice]))
 
 
 def _build_cluster_section(

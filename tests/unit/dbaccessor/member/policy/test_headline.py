@@ -8,7 +8,7 @@ import pytest
 
 from dbaccessor.member.policy import headline, remedies, stall_messages
 from dbaccessor.member.policy.headline import Headline, Line
-from dbaccessor.status import GROWING, UNSETTLED
+from dbaccessor.status import GROWING, UNSETTLED, Stall
 from message_facts import has_facts
 from samples import situations
 from samples.statuses import typed
@@ -121,7 +121,8 @@ def test_stall_and_leader_fit_in_juju_status_despite_other_problems():
     stalled = cluster(
         health="degraded",
         stall={"seconds": 31, "entries": 1, "size-bytes": 6 << 20},
-        problem="commits have stalled; controller/4: no controller is responsible for model controller",
+        problem=stall_messages.problem(Stall(31, 1, 6 << 20)),
+        dropped=["3"],
         advice=stall_messages.remedy("controller/5", can_stop_leader=True),
     )
 
@@ -129,6 +130,7 @@ def test_stall_and_leader_fit_in_juju_status_despite_other_problems():
 
     for line in (shown.controller, shown.cluster):
         assert has_facts(line.text[:117], "stalled", "30 s", "6.0 MiB", "network", "controller/5")
+    assert has_facts(shown.cluster.text, "dropped 3")
 
 
 def test_a_full_disk_blocks_a_member_although_it_has_a_leader():

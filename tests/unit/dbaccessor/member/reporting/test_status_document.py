@@ -338,7 +338,8 @@ def test_stall_message_does_not_change_every_second():
 def test_stall_keeps_other_problems_and_does_not_advise_losing_the_quorum():
     _, problem, advice = stalled({0, 1})
 
-    assert has_facts(problem, "stalled", "controller 2 is not responding")
+    assert has_facts(problem, "stalled")
+    assert has_facts(advice, "controller 2 is not responding", "revive controller 2")
     assert "stop" not in advice
 
 
