@@ -18,6 +18,8 @@ def refresh_problem(status: Status | str, units: Mapping[str, UnitBag]) -> list[
     problems = []
     if isinstance(status, str):
         problems.append(status)
+    elif status.cluster is not None and status.cluster.stall is not None:
+        problems.append(f"{status.cluster.problem}: {status.cluster.advice}")
     elif problem := _find_cluster_problem(status.cluster):
         problems.append(problem)
     elif status.workers.problem:

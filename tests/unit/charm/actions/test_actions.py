@@ -277,6 +277,7 @@ def test_action_without_controllerd_fails_with_a_remedy(machine: Machine, action
         (lambda status: status.pop("cluster"), "not in a cluster"),
         (lambda status: status["cluster"]["members"][2].update(role="spare"), "2 of 3 voters"),
         (lambda status: status.update(workers={"problem": "census fails"}), "census fails"),
+        (lambda status: status["cluster"].update(stall={"seconds": 12}, problem="commits have stalled"), "stalled"),
     ],
 )
 def test_pre_refresh_check_names_the_problem_of_controllerd_even_without_peers(machine: Machine, change, reason: str):
