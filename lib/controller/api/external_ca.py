@@ -77,7 +77,7 @@ def chain(certificate: str, authorities: Iterable[str]) -> Chain:
 
 
 def check(found: Chain, key: str, now: datetime.datetime) -> None:
-    """Raise Unusable if the certificate is for another key, or if any certificate in the chain is not valid now."""
+    """Raise UnusableCertificate if the certificate is for another key, or any in its chain is not valid now."""
     if serialization.load_pem_private_key(key.encode(), None).public_key() != found.certificate.public_key():
         raise UnusableCertificate("does not match the private key")
     clock = f"and the local clock shows {now:%Y-%m-%d %H:%M} UTC"

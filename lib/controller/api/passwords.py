@@ -30,7 +30,7 @@ class InvalidPassword(ValueError):
 
 
 def check(password: str) -> None:
-    """Raise Unsuitable if this password is empty or too long."""
+    """Raise InvalidPassword if this password is empty or too long."""
     if not password:
         raise InvalidPassword("the password is empty")
     if len(password) > _MAX_CHARACTERS:

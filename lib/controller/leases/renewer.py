@@ -108,7 +108,7 @@ class Renewer:
         """The number of leases that this process has claimed since it started."""
         return self.counters["claims"]
 
-    def detect_lost_leases(self, claimed: int, changes: Changes) -> None:
+    def detect_lost_leases(self, claim_count: int, changes: Changes) -> None:
         """Treat a held lease as lost if `changes` shows that its row is free, or that it was claimed again.
 
         `claim_count` is the value of `self.claim_count` when the query for `changes` was sent. Leases claimed later are
@@ -119,7 +119,7 @@ class Renewer:
         for key in list(self.held) if changes.complete else self.held.keys() & rows.keys():
             held = self.held[key]
             row = rows.get(key)
-            if held.number >= claimed:
+            if held.number >= claim_count:
                 continue
             if row is None or row.free:
                 self.lose(held, "its row was freed", "freed")

@@ -11,7 +11,7 @@ from controller.leases.store import Row
 from dbaccessor import errors
 from fakes.lease_managers import DURATION, KEY, TIMING, ManagerUnderTest, now, play
 
-LOST = errors.Indefinite("leadership lost", code=10506)
+LOST = errors.Indefinite("leadership lost", code=errors.LEADERSHIP_LOST)
 BUSY = errors.NotReady("busy", code=5)
 
 

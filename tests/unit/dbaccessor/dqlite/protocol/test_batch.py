@@ -131,7 +131,11 @@ def test_refused_batch_stays_refused_if_its_commit_fails(ended: object):
         assert not connection.usable
 
     def script(asked: Request) -> object:
-        return {TOGETHER: failure(19, "UNIQUE constraint failed"), ASK: rows(7), "COMMIT": ended}[asked.text]
+        return {
+            TOGETHER: failure(errors.CONSTRAINT, "UNIQUE constraint failed"),
+            ASK: rows(7),
+            "COMMIT": ended,
+        }[asked.text]
 
     hold(play, script)
 
@@ -157,7 +161,7 @@ def test_failed_begin_raises_not_ready_and_keeps_the_connection():
     hold(play, lambda asked: {TOGETHER: BEGIN_FAILED, ASK: rows(7), "COMMIT": no_transaction}[asked.text])
 
 
-BROKEN = failure(787, "FOREIGN KEY constraint failed")
+BROKEN = failure(errors.FOREIGN_KEY, "FOREIGN KEY constraint failed")
 
 
 def breaking_a_deferred_constraint(rolled_back: object) -> fake_node.Script:

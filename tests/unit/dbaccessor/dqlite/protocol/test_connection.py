@@ -116,7 +116,7 @@ def test_execute_that_yields_rows_closes_the_connection():
             await connection.execute("DELETE FROM t")
         assert not connection.usable
 
-    hold(play, always(failure(1, "rows yielded when none expected for EXEC request")))
+    hold(play, always(failure(errors.ERROR, "rows yielded when none expected for EXEC request")))
 
 
 def test_failure_before_the_done_marker_discards_the_rows():

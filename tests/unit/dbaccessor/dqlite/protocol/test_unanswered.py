@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.unanswered import Activity, PendingResponses
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
@@ -68,7 +69,7 @@ def test_client_is_not_idle_until_both_pipelined_requests_are_answered():
     talk.ask(MEMBERS + ASK)
     talk.answer(fake_node.members((7, "controller-0-7", 0)))
     assert talk.idle_after(100) == 0
-    talk.answer(fake_node.failure(1))
+    talk.answer(fake_node.failure(errors.ERROR))
     assert talk.idle_after(20) == 20
 
 
@@ -100,7 +101,7 @@ def test_write_lock_is_awaited_until_begin_and_held_until_commit(step: int):
     for _ in range(2):  # Before 1.18.2, a node does not let BEGIN wait, but refuses it.
         talk.ask(BEGIN)
         talk.clock.now += 1
-        talk.answer(fake_node.failure(5))
+        talk.answer(fake_node.failure(errors.BUSY))
     assert (talk.owed.lock_wait_seconds, talk.owed.holds_lock) == (2, False)
     talk.ask(BEGIN)
     talk.answer(fake_node.result())
@@ -125,7 +126,7 @@ def test_shared_write_waits_for_the_lock_and_never_holds_it():
 def test_query_between_two_attempts_does_not_end_the_wait_for_the_lock():
     talk = Talk()
     talk.ask(BEGIN)
-    talk.answer(fake_node.failure(5))
+    talk.answer(fake_node.failure(errors.BUSY))
     talk.ask(ASK)
     talk.answer(fake_node.rows(1))
 
@@ -153,7 +154,7 @@ def test_transaction_stays_open_after_a_deferred_constraint_fails_its_commit():
     talk.ask(BEGIN)
     talk.answer(fake_node.result())
     talk.ask(COMMIT)
-    talk.answer(fake_node.failure(787, "FOREIGN KEY constraint failed"))
+    talk.answer(fake_node.failure(errors.FOREIGN_KEY, "FOREIGN KEY constraint failed"))
 
     assert talk.owed.holds_lock
     assert talk.owed.activity is Activity.WRITING
