@@ -81,7 +81,9 @@ STATE_DIR = Path("/var/lib/ha-controller")
 # seconds after which the service manager kills the process.
 _ABANDON_SECONDS = 12.0
 _CANCEL_SECONDS = 1.0
-# Before this controller leaves the cluster, its workers get this much time to release their leases.
+# Before this controller leaves the cluster, its agents get this much time to learn a new member's addresses, and then
+# its workers get this much to release their leases.
+_ANNOUNCE_SECONDS = 6.0
 _WITHDRAW_SECONDS = 4.0
 _POLL_SECONDS = 0.05
 _ALREADY_RUNNING = 75
@@ -205,6 +207,7 @@ class Daemon:
         return {**self._engine.report(), "plugins": self._plugins.report()}
 
     async def _leave(self) -> Outcome:
+        await self._wait_for_address_announcement()
         # This stops all workers that use the databases. The node keeps running meanwhile, so they can stop cleanly.
         self._engine.hold_back(domain_schema.NAME)
         deadline = self._loop.time() + _WITHDRAW_SECONDS
@@ -217,6 +220,19 @@ class Daemon:
         if not outcome.done:
             self._engine.let_go(domain_schema.NAME)
         return outcome
+
+    async def _wait_for_address_announcement(self) -> None:
+        """If all the controllers that an agent knows were to leave first, it could never find their successor."""
+        deadline = self._loop.time() + _ANNOUNCE_SECONDS
+        while (server := self._running_worker(apiserver.NAME, ApiServer)) is not None:
+            cluster = self._node.worker.status().cluster
+            members = cluster.members if cluster is not None and cluster.leader is not None else ()
+            if server.has_announced(member.controller_id for member in members if not member.here):
+                return
+            if self._loop.time() >= deadline:
+                log.warning("leaving the cluster even though agents may not know every member's addresses")
+                return
+            await asyncio.sleep(_POLL_SECONDS)
 
     def _get_engine(self) -> Engine:
         return self._engine

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import Any, Final
 
@@ -151,6 +151,10 @@ class ApiServer:
     @property
     def address_notes(self) -> tuple[str, ...]:
         return () if self._server is None else self._addresses.notes
+
+    def has_announced(self, controller_ids: Iterable[str]) -> bool:
+        """Return whether the connected agents should know these controllers' addresses by now."""
+        return self._server is None or self._addresses.has_announced(controller_ids)
 
     def report(self) -> dict[str, Any]:
         """Return the server's report, or the reason why there is no API."""

@@ -1,6 +1,6 @@
 """Reads the published lists of API addresses, and notifies agents when their list changes.
 
-`controller.domain.addresses.selection` computes these lists. Each controller reads the list's revision every half
+`controller.domain.addresses.selection` computes these lists. Each controller reads the agents' list every half
 second, once for all watchers. Callers that ask for a list at the same time share one read. Before the first list is
 published, the API server returns the addresses at which the controllers' nodes listen.
 """
@@ -10,6 +10,8 @@ from __future__ import annotations
 import asyncio
 import functools
 import logging
+import time
+from collections.abc import Iterable
 from typing import Final
 
 from controller.api import messages
@@ -26,7 +28,8 @@ log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 0.5
 _DEADLINE_SECONDS: Final = 5.0
-_REVISION: Final = "SELECT revision, notes FROM api_servers WHERE audience = ?"
+# After being notified, an agent needs one more request to fetch the list.
+_FETCH_SECONDS: Final = 2.0
 
 
 class Watcher:
@@ -60,6 +63,7 @@ class PublishedAddresses:
         self._port = port
         self._watchers: set[Watcher] = set()
         self._revision: object = None
+        self._listed_at: dict[str, float] = {}  # When each controller first appeared in the agents' list.
         # Operator notes about the agents' list, as last read by `run`. For example, a controller may have no address in
         # the management space.
         self.notes: tuple[str, ...] = ()
@@ -79,6 +83,11 @@ class PublishedAddresses:
         """Return a watcher for changes from now on. The caller must stop it."""
         return Watcher(self._watchers)
 
+    def has_announced(self, controller_ids: Iterable[str]) -> bool:
+        """Return whether the agents' list has these controllers, and the watching agents have had time to fetch it."""
+        latest = time.monotonic() - (_FETCH_SECONDS if self._watchers else 0)
+        return all(i in self._listed_at and self._listed_at[i] <= latest for i in controller_ids)
+
     async def run(self) -> None:
         while True:
             try:
@@ -91,14 +100,15 @@ class PublishedAddresses:
         # Ask only the leader: a linearizable read would contact every voter. A stale result only delays the watchers
         # until the next poll, half a second later.
         result = await self._database.read(
-            _REVISION, (AGENTS,), consistency="leader", deadline_seconds=_DEADLINE_SECONDS
+            tables.PUBLISHED, (AGENTS,), consistency="leader", deadline_seconds=_DEADLINE_SECONDS
         )
-        revision, notes = result.rows[0] if result.rows else (0, "[]")
-        self.notes = tables.notes(notes)
-        if revision != self._revision:
+        published = tables.as_published(result) or tables.Published({}, 0)
+        self.notes = published.notes
+        if published.revision != self._revision:
+            self._listed_at = {i: self._listed_at.get(i, time.monotonic()) for i in published.servers}
             for watcher in self._watchers:
                 watcher.due.set()
-        self._revision = revision
+        self._revision = published.revision
 
     async def _read_servers(self, audience: str) -> Servers:
         read = functools.partial(self._database.read, deadline_seconds=_DEADLINE_SECONDS)

@@ -99,3 +99,19 @@ def test_agent_follows_published_addresses_and_survives_controller_loss(cluster:
         until(lambda: file.read().cacert == new, "and the one after it, alone")
         until(agentd.controller, "connected")
     assert os.stat(conf).st_mode & 0o777 == 0o600
+
+
+def test_agent_learns_of_a_new_controller_before_the_only_old_one_leaves(cluster: Cluster, tmp_path: Path):
+    cluster.form(1)
+    cluster.wait(lambda: published(cluster, 0), "the list is published")
+    with Agentd(enrolled(cluster, 0, tmp_path / "agent.conf")) as agentd:
+        until(agentd.controller, "connected")
+        cluster.configure([0, 1])
+        cluster.start(1)
+
+        # Like the removal hook, keep trying until there is a successor.
+        until(lambda: 1 in cluster.roles(0), "the new controller is a member", 60)
+        cluster.wait(lambda: cluster.request(0, "POST", "/leave", timeout_seconds=40)[1]["left"], "the old one left")
+        cluster.terminate(0)
+
+        until(lambda: agentd.controller() == "1", "connected to the new controller")

@@ -122,4 +122,11 @@ def changed(ca_cert):
         "tests/unit/charm/applications/test_client_relation.py"
         "::test_the_user_of_an_application_that_vanished_while_the_unit_was_down_is_removed",
     ),
+    Change(
+        "the last old controller leaves before its agents know the new one",
+        "controller.domain.addresses.published:PublishedAddresses.has_announced",
+        "lambda self, controller_ids: True",
+        "tests/functional/controller/api/test_agents_of_controllers.py"
+        "::test_agent_learns_of_a_new_controller_before_the_only_old_one_leaves",
+    ),
 )
