@@ -20,7 +20,7 @@ from dbaccessor.status import Line
 
 logger = logging.getLogger(__name__)
 
-LEAVE_TIMEOUT_SECONDS = 40.0
+LEAVE_TIMEOUT_SECONDS = 55.0
 # The longest that a hook waits for the node, because `juju status` is not updated in the meantime. If the node starts
 # serving later, controllerd requests another hook.
 SERVING_TIMEOUT_SECONDS = 5.0

@@ -83,7 +83,7 @@ _ABANDON_SECONDS = 12.0
 _CANCEL_SECONDS = 1.0
 # Before this controller leaves the cluster, its agents get this much time to learn a new member's addresses, and then
 # its workers get this much to release their leases.
-_ANNOUNCE_SECONDS = 6.0
+_ANNOUNCE_SECONDS = 15.0
 _WITHDRAW_SECONDS = 4.0
 _POLL_SECONDS = 0.05
 _ALREADY_RUNNING = 75
@@ -226,7 +226,7 @@ class Daemon:
         deadline = self._loop.time() + _ANNOUNCE_SECONDS
         while (server := self._running_worker(apiserver.NAME, ApiServer)) is not None:
             cluster = self._node.worker.status().cluster
-            members = cluster.members if cluster is not None and cluster.leader is not None else ()
+            members = cluster.members if cluster is not None else ()
             if server.has_announced(member.controller_id for member in members if not member.here):
                 return
             if self._loop.time() >= deadline:

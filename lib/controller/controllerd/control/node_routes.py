@@ -26,7 +26,7 @@ from dbaccessor.status import Status
 from dbaccessor.support import decoding
 from dbaccessor.support.sanitize import plain, plain_document
 
-_LEAVE_LIMIT_SECONDS = 35.0
+_LEAVE_LIMIT_SECONDS = 50.0
 _STATUS_LIMIT_SECONDS = 5.0
 _REBUILD_LIMIT_SECONDS = 60.0
 _SWITCHOVER_SECONDS = 15.0

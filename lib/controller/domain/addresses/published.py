@@ -30,6 +30,7 @@ _POLL_SECONDS: Final = 0.5
 _DEADLINE_SECONDS: Final = 5.0
 # After being notified, an agent needs one more request to fetch the list.
 _FETCH_SECONDS: Final = 2.0
+_REPORTED: Final = "SELECT DISTINCT controller_id FROM controller_api_address"
 
 
 class Watcher:
@@ -63,7 +64,9 @@ class PublishedAddresses:
         self._port = port
         self._watchers: set[Watcher] = set()
         self._revision: object = None
-        self._listed_at: dict[str, float] = {}  # When each controller first appeared in the agents' list.
+        self._reported_ids: set[str] = set()
+        # When each controller first appeared in the agents' list with its current addresses.
+        self._listed_at: dict[tuple[str, tuple[HostPort, ...]], float] = {}
         # Operator notes about the agents' list, as last read by `run`. For example, a controller may have no address in
         # the management space.
         self.notes: tuple[str, ...] = ()
@@ -84,9 +87,10 @@ class PublishedAddresses:
         return Watcher(self._watchers)
 
     def has_announced(self, controller_ids: Iterable[str]) -> bool:
-        """Return whether the agents' list has these controllers, and the watching agents have had time to fetch it."""
-        latest = time.monotonic() - (_FETCH_SECONDS if self._watchers else 0)
-        return all(i in self._listed_at and self._listed_at[i] <= latest for i in controller_ids)
+        """Return whether every watching agent has had time to fetch these controllers' addresses."""
+        latest = time.monotonic() - _FETCH_SECONDS
+        announced_ids = {controller_id for (controller_id, _), at in self._listed_at.items() if at <= latest}
+        return not self._watchers or announced_ids.issuperset(controller_ids)
 
     async def run(self) -> None:
         while True:
@@ -105,10 +109,18 @@ class PublishedAddresses:
         published = tables.as_published(result) or tables.Published({}, 0)
         self.notes = published.notes
         if published.revision != self._revision:
-            self._listed_at = {i: self._listed_at.get(i, time.monotonic()) for i in published.servers}
             for watcher in self._watchers:
                 watcher.due.set()
         self._revision = published.revision
+        await self._record_listed(published)
+
+    async def _record_listed(self, published: tables.Published) -> None:
+        # Until a controller has reported its addresses, the list has its bind address, which agents may not reach.
+        if not self._reported_ids.issuperset(published.servers):
+            result = await self._database.read(_REPORTED, consistency="leader", deadline_seconds=_DEADLINE_SECONDS)
+            self._reported_ids = {str(controller_id) for (controller_id,) in result.rows}
+        entries = [(i, addresses) for i, addresses in published.servers.items() if i in self._reported_ids]
+        self._listed_at = {entry: self._listed_at.get(entry, time.monotonic()) for entry in entries}
 
     async def _read_servers(self, audience: str) -> Servers:
         read = functools.partial(self._database.read, deadline_seconds=_DEADLINE_SECONDS)

@@ -115,3 +115,4 @@ def test_agent_learns_of_a_new_controller_before_the_only_old_one_leaves(cluster
         cluster.terminate(0)
 
         until(lambda: agentd.controller() == "1", "connected to the new controller")
+        assert "agents may not know" not in (tmp_path / "0.log").read_text()

@@ -118,3 +118,23 @@ def test_stopped_watcher_fails_its_waiter_and_unregisters():
         assert not watchers
 
     asyncio.run(play())
+
+
+def test_controller_is_announced_only_after_it_has_reported_its_addresses(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("controller.domain.addresses.published._FETCH_SECONDS", 0)
+
+    async def play() -> None:
+        cluster = Cluster()
+        assert cluster.addresses.has_announced(["0", "1"]), "there is no agent to wait for"
+        cluster.addresses.watch()
+        await cluster.publish(tables.AGENTS, 1, "10.0.0.0", "10.0.0.1")
+        await cluster.database.run(lambda tx: tables.report(tx, "0", ["10.0.0.0"], 17071))
+        running = asyncio.create_task(cluster.addresses.run())
+
+        await until(lambda: cluster.addresses.has_announced(["0"]), "the first controller")
+        assert not cluster.addresses.has_announced(["0", "1"])
+        await cluster.database.run(lambda tx: tables.report(tx, "1", ["10.0.0.1"], 17071))
+        await until(lambda: cluster.addresses.has_announced(["0", "1"]), "both controllers")
+        running.cancel()
+
+    asyncio.run(play())
