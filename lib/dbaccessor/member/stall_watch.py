@@ -38,7 +38,8 @@ class StallWatch:
         self.local_stall: Stall | None = None
         self._clock = clock
         self._had_leader_at = -math.inf
-        self._progress = (0, 0)
+        self._commit_index = 0
+        self._acknowledged_index = 0
         # A quick election does not reset this, because one leader after another may fail to commit.
         self._waiting_since = math.inf
         self._assessed_at = -math.inf
@@ -77,13 +78,16 @@ class StallWatch:
             commit_index, last_index = 0, 0
         else:
             commit_index, last_index = backlog.commit_index, backlog.last_index
-        # Messages that queue on a slow link carry an old commit index, so a follower also counts the entries it stores.
-        progress = (commit_index, backlog.acknowledged_index)
+        if view.leading:
+            has_advanced = commit_index != self._commit_index
+        else:  # On a slow link, the commit index can arrive long after the commit, so count the stored entries instead.
+            has_advanced = backlog.acknowledged_index != self._acknowledged_index
         if last_index <= commit_index or now - self._had_leader_at >= STALL_SECONDS:
             self._waiting_since = math.inf
-        elif progress != self._progress or self._waiting_since == math.inf:
+        elif has_advanced or self._waiting_since == math.inf:
             self._waiting_since = now
-        self._progress = progress
+        self._commit_index = commit_index
+        self._acknowledged_index = backlog.acknowledged_index
         if (seconds := now - self._waiting_since) < STALL_SECONDS:
             return None
         return Stall(int(seconds), last_index - commit_index, backlog.largest_bytes(commit_index))

@@ -38,8 +38,8 @@ class Backlog:
         self.record(message)
         if message.kind == APPEND_ENTRIES_RESULT:
             _, rejected, last_stored, *_ = message.words
-            if last_stored and not rejected:
-                self.acknowledged_index = last_stored
+            if not rejected:
+                self.acknowledged_index = max(self.acknowledged_index, last_stored)
 
     def largest_bytes(self, commit_index: int) -> int:
         """Return the size of the largest known message that has entries after `commit_index`, or 0."""

@@ -73,6 +73,16 @@ def test_old_commit_index_is_not_a_stall_while_the_follower_keeps_storing_entrie
     assert (stall is None) == is_storing
 
 
+def test_late_news_of_an_old_commit_does_not_end_a_followers_stall():
+    node = Node()
+    view = following(roles=RolesReport(lags=((100, 1), (101, 0), (102, 1))))
+    node.poll(0, view)
+
+    node.backlog.record(Message(APPEND_ENTRIES, (2, 8, 1, 8, 1), 5000))
+
+    assert node.poll(15, view)
+
+
 def test_election_does_not_restart_the_clock():
     node = Node()
     node.poll(0, following(reports_stalls=True))
