@@ -222,7 +222,10 @@ class Daemon:
         return outcome
 
     async def _wait_for_address_announcement(self) -> None:
-        """If all the controllers that an agent knows were to leave first, it could never find their successor."""
+        """Wait until the connected agents know the other members' addresses, or the deadline passes.
+
+        If all the controllers that an agent knows were to leave first, it could never find their successor.
+        """
         deadline = self._loop.time() + _ANNOUNCE_SECONDS
         while (server := self._running_worker(apiserver.NAME, ApiServer)) is not None:
             cluster = self._node.worker.status().cluster

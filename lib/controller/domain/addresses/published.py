@@ -115,6 +115,7 @@ class PublishedAddresses:
         await self._record_listed(published)
 
     async def _record_listed(self, published: tables.Published) -> None:
+        """Record when each controller's reported addresses first appeared in the agents' list."""
         # Until a controller has reported its addresses, the list has its bind address, which agents may not reach.
         if not self._reported_ids.issuperset(published.servers):
             result = await self._database.read(_REPORTED, consistency="leader", deadline_seconds=_DEADLINE_SECONDS)

@@ -112,9 +112,9 @@ def test_remedy_for_two_silent_units_fits_in_juju_status():
     conf = situations.conf(units={"1": "controller/1", "2": "controller/2"})
     problem, advice = remedies.no_quorum(conf, ["1", "2"], ["0", "1", "2"])
 
-    shown = lines(cluster=cluster(leader=None, health="no-quorum", problem=problem, advice=advice))
+    summary = lines(cluster=cluster(leader=None, health="no-quorum", problem=problem, advice=advice))
 
-    assert has_facts(shown.controller.text[:117], "controller/1", "controller/2", "revive", "permanently lost")
+    assert has_facts(summary.controller.text[:117], "controller/1", "controller/2", "revive", "permanently lost")
 
 
 def test_stall_and_leader_fit_in_juju_status_despite_other_problems():
