@@ -2,8 +2,8 @@
 
 Each process has a random token, which it includes in every Hello and Answer. A process is *barred* if another has
 replaced it, or if it connects while the member is responding elsewhere. A barred process gets no raft connections, and
-stops its node when it finds out. Under the charm this module does nothing, because Juju gives every controller the
-addresses.
+stops its node when it finds out. Under the charm, Juju distributes the addresses, so this module only learns those of
+units that have joined before controller.conf lists them.
 """
 
 from __future__ import annotations
@@ -77,6 +77,18 @@ class AddressWatch:
         )
         self._correct_ids(conf, answers)
         await self._follow(calls)
+
+    def adopt_stranger(self, controller_id: str, address: str) -> None:
+        """Under the charm, use the address that an unknown node advertises, until its row has been read.
+
+        Reading the row requires the leader, which may be that very node.
+        """
+        conf = self.roster.conf
+        if conf is None or not conf.has_rule(Rule.CERTIFICATE_PERMITS_JOIN) or not self.proxy.facts.running:
+            return
+        if controller_id not in self.roster.addresses and controller_id not in conf.departed:
+            self.roster.add_temporary_address(controller_id, address)
+            self.peers.ask_now()
 
     def id_in_cluster(self) -> str | None:
         """Return the leader's id for this address, if it differs from ours and this member has not started to join."""

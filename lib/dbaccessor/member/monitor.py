@@ -165,6 +165,10 @@ class Monitor:
         member_names = {k.name for k in members.known if not k.dropped} | {m.name for m in cluster_view.members}
         answer = cluster_view.leader_answer
         is_removed = time.monotonic() - self._removed_since >= self.dialer.timing.hold_seconds
+        # Without its row, this node can't tell whether controller.conf predates a member's join. The member's silence
+        # must then not allow this node to continue alone.
+        unconfirmed_ids = self.roster.unconfirmed_ids
+        peers = self.peers.peers(self.advertisement.cluster)
         running = situation.Running(
             cluster_view.local_role,
             cluster_view.leader,
@@ -188,7 +192,7 @@ class Monitor:
                 past_cluster_uuids=members.held,
             ),
             running=running if self.node.running else None,
-            peers=self.peers.peers(self.advertisement.cluster),
+            peers=tuple(peer for peer in peers if peer.controller_id not in unconfirmed_ids),
             members=tuple(natural_order.sort(member_names)),
             strangers=self.peer_news.strangers,
             foreign=frozenset(members.foreign),

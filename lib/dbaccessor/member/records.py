@@ -140,7 +140,8 @@ class MemberRecords:
         # A member that controller.conf has never listed is reached at the address in its row.
         names = {m.name for m in cluster_view.members}
         row_addresses = {r.controller_id: r.address for r in rows if r.name in names and r.address}
-        addresses = {**row_addresses, **self.roster.addresses}
+        unconfirmed_ids = self.roster.unconfirmed_ids
+        addresses = row_addresses | {i: a for i, a in self.roster.addresses.items() if i not in unconfirmed_ids}
         current_members = {
             m.name: Known(controller_of(m.name), m.name, addresses.get(controller_of(m.name), ""), str(m.role))
             for m in cluster_view.members
@@ -176,6 +177,7 @@ class MemberRecords:
             closed=self._committed_closed_index(),
             addresses={i: a for i, a in addresses.items() if i in listed_ids or i not in conf.departed},
         )
+        self.roster.clear_temporary_addresses()
         if not cluster_view.leading:
             return
         # A leader may have crashed after removing a member but before deleting its row, so delete such rows here. They

@@ -29,6 +29,7 @@ class Roster:
         self._advertisement = advertisement
         self._dialer = dialer
         self._conf: ControllerConf | None = None
+        self._temporary_addresses: dict[str, str] = {}
 
     @property
     def conf(self) -> ControllerConf | None:
@@ -51,9 +52,15 @@ class Roster:
         """Return the newest known address of each controller, by id."""
         return self._dialer.book.addresses
 
+    @property
+    def unconfirmed_ids(self) -> set[str]:
+        """Return the controllers that have only a temporary address."""
+        return self._temporary_addresses.keys() - self.known.members.addresses.keys()
+
     def load(self) -> None:
         """Read members.json, and forget the configuration until the next `read_conf`."""
         self.known.load()
+        self._temporary_addresses = {}
         self._reader = ConfReader(self._reader.path, floor=self.known.members.generation)
         self.update_addresses()
 
@@ -89,9 +96,17 @@ class Roster:
         if conf != self._conf:
             self._conf = conf
         node_addresses = {k.controller_id: k.address for k in members.known if k.address}
-        self._advertisement.use_configuration(
-            self.conf, {**node_addresses, **members.addresses}, (k.name for k in members.known)
-        )
+        addresses = {**self._temporary_addresses, **node_addresses, **members.addresses}
+        self._advertisement.use_configuration(self.conf, addresses, (k.name for k in members.known))
+
+    def add_temporary_address(self, controller_id: str, address: str) -> None:
+        """Dial this controller at `address` until the members' rows are next read. The address is never saved."""
+        self._temporary_addresses[controller_id] = address
+        self.update_addresses()
+
+    def clear_temporary_addresses(self) -> None:
+        self._temporary_addresses = {}
+        self.update_addresses()
 
     def remember_answers(self, answers: Mapping[str, Answer]) -> None:
         """Record which listed controllers have responded, and which belong to another cluster.

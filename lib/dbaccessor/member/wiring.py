@@ -114,6 +114,7 @@ class Parts:
             advertisement=self.advertisement,
             dialer=self.dialer,
             on_member=lambda hello: self.peers.record_call(hello),
+            on_stranger=lambda controller_id, address: self.addresses.adopt_stranger(controller_id, address),
             wake=self.wake.set,
         )
 
@@ -135,7 +136,7 @@ class Parts:
             roster=self.roster,
         )
         self.cluster_view = views.build
-        self.addresses = AddressWatch(
+        self.addresses: AddressWatch = AddressWatch(
             roster=self.roster,
             advertisement=self.advertisement,
             dialer=self.dialer,

@@ -16,7 +16,6 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.member.policy import cluster_identity
 from dbaccessor.member.proxy.proxy import Proxy
 from dbaccessor.member.proxy.raft_dial import RaftDialer
-from dbaccessor.modes import Rule
 from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer, Sighting
 from dbaccessor.network.tls import tls_contexts
@@ -65,10 +64,7 @@ class Advertisement:
         self._proxy.departed = frozenset(conf.departed if conf is not None else ())
         self._dialer.keyring = self._keyring(conf)
         self._proxy.keyring = self._dialer.keyring
-        if conf is not None and conf.has_rule(Rule.FOLLOW_MOVED_MEMBERS):
-            self._dialer.address = conf.local_address or ""
-        else:
-            self._dialer.address = ""
+        self._dialer.address = (conf.local_address or "") if conf is not None else ""
         if conf is None:
             self._dialer.book = dial.AddressBook(addresses=earlier)
         else:

@@ -32,7 +32,8 @@ class PeerNews:
     """Receives every Hello from the proxy, and every Answer from the dialer. Read it on the worker's loop.
 
     The proxy's loop calls `on_member` with the Hello of each known controller that connects and is in this node's
-    epoch. `wake` is called when the worker has to decide again.
+    epoch. If an unknown one advertises an address, the worker's loop calls `on_stranger` with its id and that address.
+    `wake` is called when the worker has to decide again.
     """
 
     def __init__(
@@ -41,6 +42,7 @@ class PeerNews:
         advertisement: Advertisement,
         dialer: Dialer,
         on_member: Callable[[Hello], None],
+        on_stranger: Callable[[str, str], None],
         wake: Callable[[], None],
     ) -> None:
         # The newest epoch of this cluster that any controller has reported, if it is newer than this node's own.
@@ -54,6 +56,7 @@ class PeerNews:
         self._advertisement = advertisement
         self._dialer = dialer
         self._on_member = on_member
+        self._on_stranger = on_stranger
         self._wake = wake
         self._loop = asyncio.get_running_loop()
 
@@ -93,6 +96,8 @@ class PeerNews:
                 self._on_member(hello)
         elif hello.epoch == identity.epoch and hello.controller_id not in ("", identity.controller_id):
             self.strangers |= {hello.controller_id}
+            if hello.address:
+                self._loop.call_soon_threadsafe(self._on_stranger, hello.controller_id, hello.address)
         self._on_epoch(hello.cluster_uuid, hello.epoch)
 
     def _record_call(self, hello: Hello) -> None:

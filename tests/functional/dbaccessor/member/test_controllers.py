@@ -223,6 +223,24 @@ def test_leader_with_outdated_conf_admits_a_unit_by_its_certificate(cluster):
     assert (cluster.epoch(3), read(cluster, 0, 1, 2, 3)) == (1, [1])
 
 
+def test_follower_reaches_a_leader_that_joined_without_its_knowledge(cluster):
+    """No configuration lists the new unit, and the follower can only read its row through that unit."""
+    cluster.form(3)
+    leader = cluster.leader(0)
+    absent = (leader + 1) % 3
+    write(cluster, 0, 1, 2, value=1)
+    cluster.terminate(absent)
+    cluster.configure(range(3), told=[3], **{"provisional-address": cluster.address(3)})
+    cluster.start(3)
+    cluster.wait(lambda: cluster.serving(3) and cluster.roles(leader).get(3) == "voter", "the new unit votes")
+    cluster.wait(lambda: cluster.request(leader, "POST", "/switchover", 20, {"to": "3"})[0] == 200, "a switchover")
+
+    cluster.start(absent)
+
+    cluster.wait(lambda: cluster.serving(absent) and cluster.leader(absent) == 3, "the follower serves", 30)
+    assert (cluster.epoch(absent), read(cluster, 0, 1, 2, 3)) == (1, [1])
+
+
 @pytest.mark.long
 def test_leader_with_outdated_conf_hands_over_so_new_member_joins(cluster):
     cluster.mode = Mode.IN_PROCESS  # A certificate alone does not admit a member here.

@@ -7,6 +7,18 @@ _TESTS = "tests/unit/dbaccessor/member/test_address_watch.py"
 
 CHANGES = (
     Change(
+        "a follower never learns the address of a leader that controller.conf does not list",
+        f"{_WATCH}.adopt_stranger",
+        "lambda self, controller_id, address: None",
+        f"{_TESTS}::test_running_unit_adopts_the_address_of_an_unknown_member",
+    ),
+    Change(
+        "the silence of a member whose row was never read allows a node to continue alone",
+        "dbaccessor.member.roster:Roster.unconfirmed_ids",
+        "property(lambda self: set())",
+        f"{_TESTS}::test_adopted_address_is_saved_and_counts_in_decisions_only_once_its_row_is_read",
+    ),
+    Change(
         "a member is followed to a new address while its earlier process may be in a quorum",
         "dbaccessor.member.policy.moves:_MIN_QUORUM",
         "99",

@@ -1,19 +1,27 @@
 """Controller a's `AddressWatch`, with a real roster, advertisement and peer watch, and scripted responses."""
 
 import asyncio
+import dataclasses
 from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import msgspec
 import pytest
+import yaml
 
 from dbaccessor import conf, ownconf
+from dbaccessor.dqlite.local_node import MemberFact, Probe
+from dbaccessor.member import node_rows
 from dbaccessor.member.address_watch import AddressWatch
+from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.known_members import KnownMembers
+from dbaccessor.member.monitor import Monitor
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.proxy import transport
 from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.proxy.peer_news import PeerNews
 from dbaccessor.member.proxy.revocation import Accepted
+from dbaccessor.member.records import MemberRecords
 from dbaccessor.member.roster import Roster
 from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer, Hello, Sighting
@@ -37,7 +45,13 @@ class Scene:
         self.dialer, self.proxy, raft_dialer = transport.create(on_request=None, on_hello=None, on_answer=None)
         advertisement = Advertisement(dialer=self.dialer, proxy=self.proxy, raft_dialer=raft_dialer, credentials=folder)
         self.advertisement = advertisement
-        self.news = PeerNews(advertisement=advertisement, dialer=self.dialer, on_member=lambda _: None, wake=None)
+        self.news = PeerNews(
+            advertisement=advertisement,
+            dialer=self.dialer,
+            on_member=lambda _: None,
+            on_stranger=lambda *stranger: self.watch.adopt_stranger(*stranger),
+            wake=None,
+        )
         advertisement.set_identity(Identity(controller_id="a", state="member", **OURS))
         self.roster = Roster(folder / conf.FILE_NAME, KnownMembers(Store(folder)), advertisement, self.dialer)
         self.peers = PeerWatch(self.dialer, self.dialer.others, lambda: None)
@@ -267,5 +281,78 @@ def test_a_process_is_barred_once_and_only_its_connections_end(play):
 
         assert scene.dialer.barred == ("copy",)
         assert [task.cancelling() for task in connections] == [0, 1]
+
+    play(story)
+
+
+def use_charm_conf(scene, folder):
+    path = folder / conf.FILE_NAME
+    changes = {"generation": 2, "application": "controller", "departed": ["gone"]}
+    path.write_text(yaml.safe_dump(yaml.safe_load(path.read_text()) | changes))
+    scene.roster.read_conf()
+    assert scene.roster.conf_problem is None
+
+
+@pytest.mark.parametrize(
+    ("has_charm", "is_running", "caller", "expected_address"),
+    [
+        (True, True, "d", NEW),
+        (True, True, "b", B),
+        (True, True, "gone", None),
+        (True, False, "d", None),
+        (False, True, "d", None),
+    ],
+)
+def test_running_unit_adopts_the_address_of_an_unknown_member(
+    play, tmp_path, has_charm, is_running, caller, expected_address
+):
+    async def story(scene):
+        if has_charm:
+            use_charm_conf(scene, tmp_path)
+        scene.advertisement.publish(Answer(accepted=True, running=is_running))
+
+        scene.call(caller, "p1", NEW)
+        await asyncio.sleep(0)
+
+        assert scene.roster.addresses.get(caller) == expected_address
+        assert NEW not in Store(tmp_path).members().addresses.values()
+
+    play(story)
+
+
+def with_mocks(part_class, **fields):
+    return part_class(**{field.name: MagicMock() for field in dataclasses.fields(part_class)} | fields)
+
+
+@pytest.mark.parametrize("has_joined", [True, False])
+def test_adopted_address_is_saved_and_counts_in_decisions_only_once_its_row_is_read(
+    play, tmp_path, monkeypatch, has_joined
+):
+    rows = (node_rows.NodeRow("d", "controller-d-7", NEW, 2),) if has_joined else ()
+    monkeypatch.setattr(node_rows, "rows", lambda _: asyncio.sleep(0, (rows, ())))
+
+    async def story(scene):
+        use_charm_conf(scene, tmp_path)
+        scene.advertisement.publish(Answer(accepted=True, running=True))
+        identity = scene.advertisement.identity
+        members = tuple(MemberFact(7, name, "voter") for name in (identity.name, *(row.name for row in rows)))
+        cluster_view = ClusterView(identity, Probe(identity.name, members))
+        parts = {name: getattr(scene, name) for name in ("roster", "advertisement", "dialer", "peers")}
+        monitor = with_mocks(Monitor, store=Store(tmp_path), **parts)
+        records = with_mocks(MemberRecords, roster=scene.roster, data_dir=tmp_path, commit_index=lambda: 0)
+
+        async def counts_in_decisions():
+            await scene.peers.poll()
+            return monitor.view(cluster_view, "").peer("d").silent_seconds is not None
+
+        scene.call("d", "d1", NEW)
+        await asyncio.sleep(0)
+        assert not await counts_in_decisions()
+        assert scene.peers.silent() == {"d"}
+
+        await records.save_members(identity, cluster_view, scene.roster.conf)
+
+        assert await counts_in_decisions() == has_joined
+        assert ("d" in Store(tmp_path).members().addresses) == ("d" in scene.roster.addresses) == has_joined
 
     play(story)

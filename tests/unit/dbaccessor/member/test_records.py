@@ -36,7 +36,9 @@ def records_of(store: Store | None = None, addresses: AddressBook | None = None)
         conf=SimpleNamespace(local_address="10.0.0.10"),
         known=SimpleNamespace(dropped=()) if store is None else KnownMembers(store),
         addresses=addresses and addresses.addresses,
+        unconfirmed_ids=set(),
         update_addresses=lambda: None,
+        clear_temporary_addresses=lambda: None,
     )
     return MemberRecords(
         database=None,

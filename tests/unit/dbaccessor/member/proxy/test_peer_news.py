@@ -35,7 +35,11 @@ class Heard:
         advertisement.set_identity(ME)
         advertisement.use_configuration(CONF, {})
         self.news = PeerNews(
-            advertisement=advertisement, dialer=self.dialer, on_member=self.members.append, wake=self._wake
+            advertisement=advertisement,
+            dialer=self.dialer,
+            on_member=self.members.append,
+            on_stranger=None,
+            wake=self._wake,
         )
         self.news._loop = self  # type: ignore[assignment]
 
