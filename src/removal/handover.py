@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import logging
+import math
 import os
 import time
 from collections.abc import Callable
@@ -43,6 +44,7 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
     deadline = time.monotonic() + DEADLINE_SECONDS
     refusal = None
     last_status = None
+    leaderless_since = math.inf
     while True:
         revive()
         view = _read_view(charm.unit.name, app, refusal)
@@ -55,16 +57,18 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
             logger.info("this unit %s", refusal)
             if has_left or is_outside_cluster or last_copy.can_leave(view := _read_view(charm.unit.name, app, refusal)):
                 return
+        now = time.monotonic()
+        leaderless_since = math.inf if view.members else min(leaderless_since, now)
         status = unit_status.one_line(
             ops.MaintenanceStatus(f"will leave the cluster after {drain_reason}")
             if drain_reason
-            else last_copy.waiting_status(view)
+            else last_copy.waiting_status(view, leaderless_seconds=max(0.0, now - leaderless_since))
         )
         if status != last_status:
             logger.info("unit status: %s", status.message)
             charm.unit.status = last_status = status  # Juju shows this immediately.
         # The deadline doesn't apply while waiting for a run, which has its own time limit.
-        if drain_reason is None and time.monotonic() >= deadline:
+        if drain_reason is None and now >= deadline:
             raise RemovalBlocked(f"{charm.unit.name} {status.message}")
         time.sleep(POLL_SECONDS)
 

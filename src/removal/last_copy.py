@@ -26,6 +26,9 @@ from dbaccessor.support import natural_order
 from dbaccessor.support.majority import quorum
 from topology import Goal
 
+# A node also has no leader during an election, which the removal of another unit may cause.
+_ELECTION_SECONDS = 10.0
+
 
 @dataclass(frozen=True)
 class View:
@@ -80,7 +83,7 @@ def has_successor(view: View) -> bool:
     return any(member.answers and member.controller_id in view.staying for member in view.members)
 
 
-def waiting_status(view: View) -> ops.StatusBase:
+def waiting_status(view: View, leaderless_seconds: float) -> ops.StatusBase:
     """Return the status of a unit that must not be removed yet, with what it is waiting for and the remedy."""
     status_class: type[ops.WaitingStatus | ops.BlockedStatus] = ops.BlockedStatus
     if view.goal is None:
@@ -91,6 +94,9 @@ def waiting_status(view: View) -> ops.StatusBase:
         reason = f"stopped on purpose: {start_command}"
     elif view.node is None:
         reason = "controllerd is not responding: see `journalctl -u ha-controller`"
+    elif not view.members and leaderless_seconds < _ELECTION_SECONDS:
+        status_class = ops.WaitingStatus
+        reason = "waiting for the cluster to elect a leader"
     elif not view.members:
         reason = "the cluster has no leader: start the other units' machines"
     elif has_successor(view):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import json
+from types import SimpleNamespace
 
 import ops
 import pytest
@@ -105,7 +106,7 @@ def test_a_staying_unit_counts_under_its_published_controller_id():
     ],
 )
 def test_holding_status_gives_the_reason_and_the_remedy(seen: last_copy.View, level: str, facts: list[str]):
-    status = last_copy.waiting_status(seen)
+    status = last_copy.waiting_status(seen, leaderless_seconds=60)
 
     assert status.name == level
     assert has_facts(status.message, "last copy", *facts)
@@ -173,6 +174,28 @@ def test_stop_waits_with_a_status_and_then_leaves(
     assert ("juju exec --machine" if ending == "the hold is released" else f"waiting for {APP}/1 to join") in said
     assert machine.controllerd.requests.count("POST /leave") == 1
     assert out.unit_status == ops.MaintenanceStatus("controllerd stopped")
+    assert not machine.systemd.running
+
+
+@pytest.mark.parametrize(("leaderless_seconds", "levels"), [(3, ["waiting"]), (20, ["waiting", "blocked"])])
+def test_unit_is_blocked_only_if_an_election_takes_too_long(
+    machine: Machine, last: testing.State, monkeypatch: pytest.MonkeyPatch, leaderless_seconds: int, levels: list[str]
+):
+    pauses = []
+
+    def sleep(seconds: float) -> None:
+        pauses.append(seconds)
+        if sum(pauses) >= leaderless_seconds:
+            machine.controllerd.serve(members=2)
+
+    monkeypatch.setattr(handover, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=sleep))
+    monkeypatch.setattr(handover, "DEADLINE_SECONDS", 60.0)
+    machine.controllerd.serve(members=2, leader=None)
+
+    with machine.controllerd:
+        machine.run(machine.context.on.stop(), last)
+
+    assert [status.name for status in machine.context.unit_status_history if "last copy" in status.message] == levels
     assert not machine.systemd.running
 
 
