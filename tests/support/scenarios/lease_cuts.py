@@ -1,7 +1,7 @@
 """Tests lease failover on real controllers in separate network namespaces, under partitions and other faults.
 
 Run it in an isolated network: `unshare --net python lease_cuts.py FOLDER PLAN`. The controllers use TLS. Each fault in
-the plan hits the current holder of the `act` lease, and lasts until another holder acts:
+the plan hits the current holder of the `act` lease, and lasts until another holder acts and writes:
 
 | fault | effect |
 |---|---|
@@ -155,6 +155,8 @@ class Story:
         # successor.
         more = (TIMING.renew_seconds(seconds) if fault == "in" else 0.0) + (TIMING.silence_seconds if leads else 0.0)
         assert change <= began + more + SOON_SECONDS + waited
+        # Once the fault ends, a busy machine may lose a short lease to its former holder before the first write.
+        wait(lambda: self._acts.counted(other.at)["written"], "the new holder writes through its fence", SLACK_SECONDS)
         # Callers' leases last up to four seconds, and the holder may have held all of them.
         granted = lambda: self._acts.counted(began)["claimed"]  # noqa: E731
         wait(lambda: granted() or not self._busy, "others are granted leases meanwhile", 4 + SLACK_SECONDS)
