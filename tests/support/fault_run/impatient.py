@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from clusters import charm_run, pulse_run
+from dbaccessor.backup.recover import force_new_cluster
+from dbaccessor.state.store import Store
 from fault_run import routine
 from fault_run.on_localjuju import APP
 from fault_run.workload import APPLICATION
@@ -50,6 +52,8 @@ class ImpatientOperator(routine.Operator):
         assert result.returncode == 0, result
         self._remove_units(others, [])
         self.settle()
+        # A restore reports as dropped any member that the survivor still remembers, which it does for a few seconds.
+        pulse_run.until(lambda: len(self._remembered_ids(survivor)) == 1, 30, f"{survivor} to forget {others}")
         self._run(survivor, "restore-backup", file=_BACKUP, apply=survivor)
         self.settle()
 
@@ -122,6 +126,11 @@ class ImpatientOperator(routine.Operator):
         self._add_units(3 - len(set(self._stage.controllers()) - {stuck_unit}))
         self._command("remove-unit", units=[stuck_unit])
         self.settle()
+
+    def _remembered_ids(self, unit: str) -> set[str]:
+        """Return the controllers in the unit's members.json, and the voters in its controller.conf."""
+        state_dir = charm_run.state_dir(self._juju, unit)
+        return {*Store(state_dir).members().addresses, *force_new_cluster.configuration_of(state_dir).db_voters}
 
     def _wait_until_gone(self, units: list[str]) -> None:
         pulse_run.until(lambda: self._juju.units(APP).keys().isdisjoint(units), 180, f"the removal of {units}")
