@@ -166,7 +166,7 @@ class Monitor:
         answer = cluster_view.leader_answer
         is_removed = time.monotonic() - self._removed_since >= self.dialer.timing.hold_seconds
         # Without its row, this node can't tell whether controller.conf predates a member's join. The member's silence
-        # must then not allow this node to continue alone.
+        # must then not allow this node to continue alone. If it reports a leader, that still forbids a rebuild.
         unconfirmed_ids = self.roster.unconfirmed_ids
         peers = self.peers.peers(self.advertisement.cluster)
         running = situation.Running(
@@ -192,7 +192,7 @@ class Monitor:
                 past_cluster_uuids=members.held,
             ),
             running=running if self.node.running else None,
-            peers=tuple(peer for peer in peers if peer.controller_id not in unconfirmed_ids),
+            peers=tuple(p for p in peers if p.controller_id not in unconfirmed_ids or (p.holds_data and p.leader)),
             members=tuple(natural_order.sort(member_names)),
             strangers=self.peer_news.strangers,
             foreign=frozenset(members.foreign),

@@ -356,3 +356,22 @@ def test_adopted_address_is_saved_and_counts_in_decisions_only_once_its_row_is_r
         assert ("d" in Store(tmp_path).members().addresses) == ("d" in scene.roster.addresses) == has_joined
 
     play(story)
+
+
+@pytest.mark.parametrize(("leader", "is_visible"), [("controller-d-7", True), ("", False)])
+def test_member_at_an_adopted_address_counts_in_decisions_while_it_reports_a_leader(play, tmp_path, leader, is_visible):
+    async def story(scene):
+        use_charm_conf(scene, tmp_path)
+        scene.advertisement.publish(Answer(accepted=True, running=True))
+        parts = {name: getattr(scene, name) for name in ("roster", "advertisement", "dialer", "peers")}
+        monitor = with_mocks(Monitor, store=Store(tmp_path), **parts)
+        scene.says[NEW] = answer("d", "d1", holds_data=True, leader=leader)
+
+        scene.call("d", "d1", NEW)
+        await asyncio.sleep(0)
+        await scene.peers.poll()
+
+        view = monitor.view(ClusterView(scene.advertisement.identity, None), "")
+        assert (view.peer("d") in view.peers_with_data) == is_visible
+
+    play(story)
