@@ -7,6 +7,7 @@ import random
 from unchecked.steps import Connect, Leave, Steps, Story, execute, failure, listed, numbers, query
 
 _MB = 1_000_000
+LARGEST_COMMIT_BYTES = 20 * _MB
 # A missing join condition turns 2 MB of data into 4 GB.
 _JOINED = f"{numbers(2000)}, t AS MATERIALIZED (SELECT i, hex(zeroblob(500)) AS a FROM n) SELECT {{}} FROM t, t AS u"
 _STATEMENTS_PER_REQUEST = 250
@@ -179,7 +180,8 @@ def endless_temporary_table(r: random.Random) -> Steps:
 
 def large_commit(r: random.Random) -> Steps:
     yield execute("CREATE TABLE IF NOT EXISTS large (a)")
-    yield execute(f"{numbers(r.choice((10, 200)))} INSERT INTO large SELECT zeroblob(100000) FROM n")
+    size = r.choice((_MB, LARGEST_COMMIT_BYTES))
+    yield execute(f"{numbers(size // 100_000)} INSERT INTO large SELECT zeroblob(100000) FROM n")
     yield execute("DELETE FROM large")
 
 

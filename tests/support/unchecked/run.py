@@ -28,7 +28,7 @@ from demo import history
 from fault_run.writer import Writer
 from samples.certificate_authority import NOW, put
 from system.sanitizer import Sanitizer
-from unchecked import link, steps
+from unchecked import heavy_stories, link, steps
 from unchecked.client import Client
 from unchecked.link import Link
 
@@ -46,7 +46,7 @@ _NOT_SHOWN = re.compile(r"\t \d+ \d+ |  File |  <no Python|Thread 0x|Extension m
 
 def advised_bytes(data_bytes: int) -> int:
     """Return the amount of memory that docs/how-to/sizing.md recommends."""
-    return 3 * data_bytes + 512 * _MIB
+    return 512 * _MIB + 3 * data_bytes + 5 * heavy_stories.LARGEST_COMMIT_BYTES
 
 
 class Run:
@@ -158,9 +158,8 @@ class Run:
         return contexts
 
     def _limit_members(self) -> None:
+        # RLIMIT_DATA cannot replace `_enforce_memory`, because it also counts heap that was returned to the kernel.
         limits = {resource.RLIMIT_FSIZE: _MAX_FILE_BYTES, resource.RLIMIT_CORE: 0}
-        if self._sanitizer is None:  # The sanitizer reserves too much address space for this limit.
-            limits[resource.RLIMIT_DATA] = _MAX_MEMORY_BYTES
         for n, (kind, limit) in itertools.product(MEMBERS, limits.items()):
             resource.prlimit(self.cluster.pid(n), kind, (limit, limit))
 
