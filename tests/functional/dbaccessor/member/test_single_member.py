@@ -97,10 +97,16 @@ def stays_out(cluster: Cluster, n: int, why: str) -> None:
 def test_surviving_spare_waits_and_names_hactl_recover(cluster):
     """A spare's log is empty: alone, it would serve an empty database."""
     cluster.form(7)  # Three voters, three stand-bys and a spare.
-    # A spare hears of the roles from the leader, in its own time.
-    cluster.wait(lambda: cluster.status(6)["cluster"]["may-lose"] == 1, "the spare knows what may be lost")
     write(cluster, *range(7), value=1)
-    (spare,) = (n for n, role in cluster.roles(0).items() if role == "spare")
+    spares = []
+
+    def has_informed_spare():
+        # On a busy machine, any one status request may time out. A spare learns the roles later than the leader does.
+        spares[:] = (n for n, role in cluster.roles(0).items() if role == "spare")
+        return spares and (cluster.status(spares[0]).get("cluster") or {}).get("may-lose") == 1
+
+    cluster.wait(has_informed_spare, "the spare knows what may be lost")
+    (spare,) = spares
     gone = [n for n in range(7) if n != spare]
 
     cluster.kill(*gone)
