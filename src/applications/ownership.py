@@ -239,6 +239,7 @@ class _Table:
         self._in_use = set(busy)
         self._being_removed = being_removed
         self._missing = missing
+        self._awaited: list[Record] = []
 
     def final(self, record: Record) -> Record:
         return self._records[record.name]
@@ -271,9 +272,7 @@ class _Table:
 
     def reserve_missing(self, requesters: Collection[Requester]) -> None:
         """Mark a missing database as in use while its owner waits for it, so that it doesn't block others."""
-        for record in self._missing:
-            if record.name not in self._records and any(_has_lost(requester, record) for requester in requesters):
-                self._in_use.add(record.name)
+        self._awaited = [record for record in self._missing if any(_has_lost(each, record) for each in requesters)]
 
     def find(self, requester: Requester) -> Record | Duplicate | None:
         """Return the application's existing database for this request, if any.
@@ -327,13 +326,18 @@ class _Table:
             return is_same_name or is_unknown or stem(record.name) == stem(PREFIX + requester.application)
         is_same_model = record.model == requester.model
         is_same_request = requester.request in record.requests
-        if record.name in self._in_use and record.name not in self._being_removed:
+        if self._is_in_use(record) and record.name not in self._being_removed:
             # Names are unique within a model, so a match means that Juju still lists a relation that the requester has
             # replaced.
             return is_same_model and is_same_name and is_same_request
         is_same_charm = record.charm == requester.charm != ""  # The 0.5.0 library sends no charm name.
         is_similar = is_same_charm or is_same_request or not record.known_as  # An unknown owner could be anyone.
         return is_same_name or (is_same_model and is_similar)
+
+    def _is_in_use(self, record: Record) -> bool:
+        # A restore can return a name to an earlier owner, whose use of it says nothing about the missing database.
+        has_same_owner = self._records.get(record.name, record).owner == record.owner
+        return record in self._awaited or (has_same_owner and record.name in self._in_use)
 
     def _find_owned(self, requester: Requester) -> list[Record]:
         return [record for record in self._records.values() if is_same_application(record, requester)]

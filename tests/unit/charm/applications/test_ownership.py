@@ -204,6 +204,17 @@ def test_a_missing_database_whose_owner_is_waiting_does_not_block_others():
     assert found == [Missing("app-shop"), "app-blog", "app-staging"]
 
 
+@pytest.mark.parametrize("is_blog_missing", [False, True])
+def test_a_renamed_owner_waits_although_a_restore_gave_its_databases_name_to_another(is_blog_missing):
+    blog = asks("blog", charm="blog")
+    of_blog, of_shop = blog.record("app-blog"), asks().record("app-blog")
+    records, missing = ([], [of_blog, of_shop]) if is_blog_missing else ([of_blog], [of_shop])
+
+    found = outcomes(records, blog, asks("store"), missing=missing)
+
+    assert found == [Missing("app-blog") if is_blog_missing else "app-blog", Missing("app-blog")]
+
+
 def test_another_requests_database_is_not_advised_in_place_of_a_missing_one():
     reports = asks(database="reports")
 
