@@ -335,9 +335,13 @@ class _Table:
         return is_same_name or (is_same_model and is_similar)
 
     def _is_in_use(self, record: Record) -> bool:
-        # A restore can return a name to an earlier owner, whose use of it says nothing about the missing database.
-        has_same_owner = self._records.get(record.name, record).owner == record.owner
-        return record in self._awaited or (has_same_owner and record.name in self._in_use)
+        """Return whether this existing or missing database is in use."""
+        if record.name not in self._records:
+            return record in self._awaited or record.name in self._in_use
+        # A restore can return a name to an unrelated application, whose use of it says nothing about the missing data.
+        present = self._records[record.name]
+        is_related = present.owner == record.owner or present.charm == record.charm
+        return record.name in self._in_use and (is_related or record in self._awaited)
 
     def _find_owned(self, requester: Requester) -> list[Record]:
         return [record for record in self._records.values() if is_same_application(record, requester)]
