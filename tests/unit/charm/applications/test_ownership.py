@@ -210,23 +210,23 @@ def test_a_renamed_owner_waits_although_a_restore_gave_its_databases_name_to_ano
     of_blog, of_shop = blog.record("app-blog"), asks().record("app-blog")
     records, missing = ([], [of_blog, of_shop]) if is_blog_missing else ([of_blog], [of_shop])
 
-    found = outcomes(records, blog, asks("store"), missing=missing)
+    decisions = outcomes(records, blog, asks("store"), missing=missing)
 
-    assert found == [Missing("app-blog") if is_blog_missing else "app-blog", Missing("app-blog")]
+    assert decisions == [Missing("app-blog") if is_blog_missing else "app-blog", Missing("app-blog")]
 
 
 def test_a_renamed_owner_waits_for_an_unused_database_while_juju_lists_its_old_name():
     shop, of_blog = asks(), asks("blog", charm="blog").record("app-blog")
 
-    found = outcomes([of_blog], shop, asks("store"), missing=[shop.record("app-blog")])
+    decisions = outcomes([of_blog], shop, asks("store"), missing=[shop.record("app-blog")])
 
-    assert found == [Uncertain(("app-blog",))] * 2
+    assert decisions == [Uncertain(("app-blog",))] * 2
 
 
 def test_a_rename_that_a_restore_has_undone_does_not_block_others():
-    found = outcomes([LOCAL], asks(), asks("staging"), missing=[asks("store").record("app-shop")])
+    decisions = outcomes([LOCAL], asks(), asks("staging"), missing=[asks("store").record("app-shop")])
 
-    assert found == ["app-shop", "app-staging"]
+    assert decisions == ["app-shop", "app-staging"]
 
 
 def test_another_requests_database_is_not_advised_in_place_of_a_missing_one():
