@@ -16,8 +16,8 @@ RELEASE = "6fb2aac9"
 
 @pytest.mark.parametrize(
     "commit",
-    [RELEASE, "bd6b14e0", "a271cc13", "21d2124b", "bb1954f6", "4dfd1735"],
-    ids=["0.2.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"],
+    [RELEASE, "bd6b14e0", "a271cc13", "21d2124b", "bb1954f6", "4dfd1735", "8bad80fe"],
+    ids=["0.2.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
 )
 def test_three_units_are_refreshed(deployment: Deployment, tmp_path: Path, commit: str):
     deployment.deploy(3, charm_files.released(deployment.charm, tmp_path, commit))

@@ -20,9 +20,10 @@ COMMITS = {
     "0.6.0": "21d2124b",
     "0.7.0": "bb1954f6",
     "0.8.0": "4dfd1735",
+    "0.9.0": "8bad80fe",
 }
 # These releases build their own engine. Earlier ones used the machine's libdqlite.
-WITH_A_RECIPE = ("a271cc13", "21d2124b", "bb1954f6", "4dfd1735")
+WITH_A_RECIPE = ("a271cc13", "21d2124b", "bb1954f6", "4dfd1735", "8bad80fe")
 # The marks for a test of such a release, which may have to build that engine first.
 BUILDING = (pytest.mark.long, pytest.mark.timeout(900))
 WITH_AN_ENGINE = [pytest.param(name, marks=BUILDING) for name, commit in COMMITS.items() if commit in WITH_A_RECIPE]
