@@ -21,14 +21,18 @@ def reset_peak(pid: int) -> None:
     Path(f"/proc/{pid}/clear_refs").write_text("5")
 
 
-def parent_cgroup() -> Path | None:
-    """Return the nearest cgroup of this process whose children can have a limit."""
+def own_cgroup(controller: str) -> Path:
     own = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
-    if "memory" in own:
-        return _ROOT / "memory" / own["memory"].lstrip("/")
-    unified = _ROOT / own[""].lstrip("/")
-    controls = (folder / "cgroup.subtree_control" for folder in (unified, *unified.parents))
-    return next((file.parent for file in controls if file.exists() and "memory" in file.read_text()), None)
+    return _ROOT / controller / own[controller].lstrip("/") if controller in own else _ROOT / own[""].lstrip("/")
+
+
+def parent_cgroup(controller: str = "memory") -> Path | None:
+    """Return the nearest cgroup of this process whose children can have a limit."""
+    own = own_cgroup(controller)
+    if (own / "tasks").exists():  # In cgroup v1, any group can have both processes and children.
+        return own
+    controls = (folder / "cgroup.subtree_control" for folder in (own, *own.parents))
+    return next((file.parent for file in controls if file.exists() and controller in file.read_text()), None)
 
 
 @contextlib.contextmanager
