@@ -43,6 +43,8 @@ uint64_t dbaccessor_commit_index(dqlite_node *n);
 uint64_t dbaccessor_last_index(dqlite_node *n);
 
 const char *dbaccessor_disk_failure(dqlite_node *n);
+bool dbaccessor_raft_has_stopped(dqlite_node *n);
+void dbaccessor_limit_crash_report(int number);
 
 int dqlite_node_create(dqlite_node_id id, const char *address, const char *data_dir, dqlite_node **n);
 void dqlite_node_destroy(dqlite_node *n);

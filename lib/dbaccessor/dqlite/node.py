@@ -29,6 +29,9 @@ log = logging.getLogger(__name__)
 FOUNDING_IDS: Final = frozenset({1, 0x2DC171858C3155BE})
 
 _BUSY_TIMEOUT_MS: Final = 1000
+# These causes of a failed start say nothing about the data.
+_SHORTAGES: Final = ("out of memory", "too many open files")
+_NO_THREAD: Final = "cannot create a thread"
 
 
 def new_id() -> int:
@@ -82,8 +85,9 @@ class Node:
     def start(self) -> None:
         """Start the node. When this returns, the node accepts connections.
 
-        Raises NotReady if another process uses the directory or the address, or if the disk is full. Raises Refused if
-        the library cannot start on the data in the directory. Raises RuntimeError if a new process is needed.
+        Raises NotReady if another process uses the directory or the address, or for lack of disk space, memory or
+        files. Raises Refused if the library cannot start on the data in the directory. Raises RuntimeError if a new
+        process is needed.
         """
         if self._handle is not None:
             raise errors.Refused(f"node {self.name} is already running")
@@ -106,7 +110,11 @@ class Node:
             code = c.dqlite_node_start(handle)
             if code != 0 and (failure := _disk_failure(library, handle)):
                 raise WriteFailed(failure)
-            node_handle.check(library, handle, f"starting {self.name}", code)
+            message = node_handle.message(library, handle) if code != 0 else ""
+            if message == _NO_THREAD:  # Each retry would leak descriptors.
+                raise RuntimeError(f"starting {self.name} failed: {message}")
+            is_shortage = any(cause in message for cause in _SHORTAGES)
+            node_handle.check(library, handle, f"starting {self.name}", code, passes=is_shortage)
         except BaseException:
             c.dqlite_node_destroy(handle)
             self._callback = None
@@ -141,6 +149,11 @@ class Node:
     def disk_failure(self) -> str | None:
         """Return the write error that has stopped raft until the next start, or None. Only the engine reports it."""
         return None if self._handle is None else _disk_failure(self._library, self._handle)
+
+    def has_raft_stopped(self) -> bool:
+        """Return whether an error has stopped raft until the next start. Only the engine reports it."""
+        is_reported = self._handle is not None and self._library.has("dbaccessor_raft_has_stopped")
+        return is_reported and bool(self._library.c.dbaccessor_raft_has_stopped(self._handle))
 
     def _configure(self, handle: Any, *, is_paced: bool) -> Iterator[tuple[str, int]]:
         """Apply the settings. Yield the name of each, and the library's return code."""

@@ -12,6 +12,7 @@ from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.dqlite.raft.backlog import Backlog
 from dbaccessor.dqlite.roles.manager import RoleManager
+from dbaccessor.member import raft_watch
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.node_manager import NodeManager
@@ -149,7 +150,10 @@ class Monitor:
     async def _watch_raft(self, cluster_view: ClusterView) -> None:
         node = self.node
         answer = cluster_view.leader_answer
-        if node.local is not None and node.terms is not None and node.disk_failure is None:
+        # Raft records a failed write before it stops, so check in the opposite order.
+        if node.has_raft_stopped and node.disk_failure is None:
+            node.raft.record_fault(raft_watch.STOPPED)
+        elif node.local is not None and node.terms is not None and node.disk_failure is None:
             leader = None if answer is None else MemberFact(answer.dqlite_id, answer.name, "voter")
             await node.raft.poll(
                 node.local, node.terms, node.probe, cluster_view.local_role, leader, self.dialer.timing

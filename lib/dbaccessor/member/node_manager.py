@@ -69,6 +69,10 @@ class NodeManager:
         """Return the failed write that has stopped raft in the running node, or None."""
         return None if self._node is None else self._node.disk_failure()
 
+    @property
+    def has_raft_stopped(self) -> bool:
+        return self._node is not None and self._node.has_raft_stopped()
+
     def commit_index(self) -> int | None:
         """Return raft's commit index, or None if no node is running or its library does not report the index."""
         return self._node.commit_index() if self._node is not None and native.load().pinned else None

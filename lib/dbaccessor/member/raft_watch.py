@@ -6,8 +6,8 @@
 | a leader's snapshot was not installed. libdqlite then acknowledges it anyway | the node has rejected the snapshot |
 | the node's log does not match the leader's | the node rejects every message |
 
-The engine reports a failed write itself. In that case `state.disk_health` decides when to restart, and this module is
-inactive.
+The engine itself reports that raft has stopped, for example for lack of memory, so no leader is needed to detect that.
+If the cause is a failed write, `state.disk_health` decides when to restart, and this module is inactive.
 
 A restart loses nothing: the node keeps its log, its term and its vote. If the log then turns out to be damaged, or
 contradicts the leader's, the member fetches the data again, but only after `member.commit_barrier`. Meanwhile it
@@ -64,6 +64,10 @@ class RaftWatch:
     def restart_due(self) -> bool:
         return self._is_present and self._clock() >= self._restart_at
 
+    def record_fault(self, fault: str) -> None:
+        self.fault = fault
+        self._is_present = True
+
     def record_stop(self) -> None:
         if self._is_present:
             now = self._clock()
@@ -88,8 +92,7 @@ class RaftWatch:
         is_leaderless = self._stays_leaderless(terms.spoken if is_voter and not probe.leader else None)
         is_mute = await self._stays_mute(node, following, None if is_voter else leader, timing)
         if fault := STOPPED if is_leaderless or is_mute else _find_fault(following, timing):
-            self.fault = fault
-            self._is_present = True
+            self.record_fault(fault)
         elif not self._is_present or following.unanswered < _MIN_MESSAGES:
             self._is_present = False
             is_leader = any(m.dqlite_id == terms.dqlite_id and m.name == probe.leader for m in probe.members)
