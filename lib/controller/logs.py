@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Final
 
+from dbaccessor.support import log_stream
 from dbaccessor.support.sanitize import PlainFormatter
 
 FORMATTER: Final = PlainFormatter("%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s: %(message)s", "%Y-%m-%dT%H:%M:%S")
@@ -12,9 +13,7 @@ _OWN_PACKAGES: Final = ("controller", "controllerd", "dbaccessor")
 
 
 def start(level: str) -> None:
-    handler = logging.StreamHandler()
-    handler.setFormatter(FORMATTER)
-    logging.basicConfig(level=level.upper(), handlers=[handler])
+    logging.basicConfig(level=level.upper(), handlers=[log_stream.start(FORMATTER)])
 
 
 def protect() -> None:

@@ -31,7 +31,7 @@ from dbaccessor.standalone.process.member import Member
 from dbaccessor.standalone.program import creation
 from dbaccessor.standalone.settings import Settings
 from dbaccessor.state import directory_lock
-from dbaccessor.support import ticks
+from dbaccessor.support import log_stream, ticks
 from dbaccessor.support.text import spelling
 
 log = logging.getLogger(__name__)
@@ -49,9 +49,8 @@ def serve(options: argparse.Namespace) -> NoReturn:
     for name in databases:
         namespaces.check_name(name)
     monitoring_options = monitoring.parse(options.metrics_listen, options.backup_interval_hours)
-    to_stderr = logging.StreamHandler()
+    to_stderr = log_stream.start(MemberFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
     to_stderr.setLevel(options.log_level)
-    to_stderr.setFormatter(MemberFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
     logging.basicConfig(handlers=[to_stderr])
     logging.getLogger("dbaccessor").setLevel(min(to_stderr.level, logging.INFO))
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -17,6 +17,8 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
+from dbaccessor.support.log_stream import DROPPED
+
 _MAX_RECORDS: Final = 10_000
 _PAUSE_SECONDS: Final = 0.005
 _PACKAGES: Final = ("asyncio", "dbaccessor")
@@ -25,6 +27,7 @@ _threads: set[int] = set()
 _records: collections.deque[logging.LogRecord] = collections.deque(maxlen=_MAX_RECORDS)
 # Contains one entry while a thread is forwarding records. Unlike a lock, this also works across gevent's threads.
 _forwarder: dict[str, object] = {}
+_dropped_count = 0
 
 
 @contextlib.contextmanager
@@ -62,8 +65,11 @@ def flush(seconds: float) -> None:
 
 
 def _filter_record(record: logging.LogRecord) -> bool:
+    global _dropped_count
     if threading.get_ident() not in _threads:
         return True
+    if len(_records) == _records.maxlen:
+        _dropped_count += 1
     _records.append(record)
     if not _forwarder:
         _start()
@@ -78,17 +84,23 @@ def _start() -> bool:
 
 
 def _forward_records() -> None:
+    global _dropped_count
     token = object()
     while _records and _forwarder.setdefault("owner", token) is token:
         try:
             with contextlib.suppress(Exception):  # A program's filter or handler must not hold up later records.
                 record = _records.popleft()
+                if count := _dropped_count:
+                    _dropped_count -= count
+                    logging.getLogger(__name__).warning(DROPPED, count)
                 logging.getLogger(record.name).handle(record)
         finally:
             _forwarder.clear()
 
 
 def _reset_after_fork() -> None:
+    global _dropped_count
+    _dropped_count = 0
     _threads.clear()
     _records.clear()
     _forwarder.clear()

@@ -24,6 +24,7 @@ from dbaccessor.standalone import messages
 from dbaccessor.standalone.messages import Ask, Ending, Goodbye, Hello, Log, Replace, ShutdownPolicy, State
 from dbaccessor.standalone.process.log_format import MemberFormatter
 from dbaccessor.state.socket_server import Caller
+from dbaccessor.support.log_stream import DROPPED
 
 # How long a member waits for the worker that replaces its last client.
 LINGER_SECONDS: Final = 10.0
@@ -52,6 +53,7 @@ class Clients:
         self._connected: set[Caller] = set()
         self._functions: set[str] = set()
         self._pending_logs: collections.deque[Log] = collections.deque(maxlen=_MAX_PENDING_LOGS)
+        self._dropped_logs = 0
         self._stop_at = math.inf
 
     @property
@@ -109,6 +111,7 @@ class Clients:
         if self._loop.time() >= self._stop_at:
             self.must_stop.set()
         if self._hellos and not self.must_stop.is_set():
+            self._send_pending_logs()
             state = self._current_state()
             for caller in self._hellos:
                 if self._sent_states.get(caller) != state and caller.send_line(state):
@@ -116,8 +119,13 @@ class Clients:
 
     def log(self, entry: Log) -> None:
         """Send the entry to one client, so that a server logs it once. Without a client, keep warnings for later."""
-        callers = self._hellos or (self._connected if self.must_stop.is_set() else ())
-        if not any(caller.send_line(entry) for caller in callers) and entry.level >= logging.WARNING:
+        self._send_pending_logs()
+        if self._send_log(entry):
+            return
+        is_kept = entry.level >= logging.WARNING
+        if self._hellos and (not is_kept or len(self._pending_logs) == _MAX_PENDING_LOGS):
+            self._dropped_logs += 1
+        if is_kept:
             self._pending_logs.append(entry)
 
     def end(self, ending: Ending) -> None:
@@ -132,10 +140,19 @@ class Clients:
         self._update_stop_time()
         if hello.wants_debug:
             logging.getLogger("dbaccessor").setLevel(logging.DEBUG)
-        while self._pending_logs:
-            caller.send_line(self._pending_logs.popleft())
+        self._send_pending_logs()
         await self.load(hello.functions)
         self.tick()
+
+    def _send_log(self, entry: Log) -> bool:
+        callers = self._hellos or (self._connected if self.must_stop.is_set() else ())
+        return any(caller.send_line(entry) for caller in callers)
+
+    def _send_pending_logs(self) -> None:
+        if self._dropped_logs and self._send_log(Log(__name__, logging.WARNING, DROPPED % self._dropped_logs)):
+            self._dropped_logs = 0
+        while self._pending_logs and self._send_log(self._pending_logs[0]):
+            self._pending_logs.popleft()
 
     def _update_stop_time(self) -> None:
         self.changed.set()

@@ -1,0 +1,159 @@
+"""A stderr for daemons that never blocks on its reader.
+
+A thread does the writing. While the reader keeps up, each write waits for that thread, so a crash loses no line.
+Otherwise lines are queued, and dropped once the queue is full. O_NONBLOCK is not an option, because it would also apply
+to every other process that shares the descriptor.
+"""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import io
+import logging
+import os
+import select
+import sys
+import threading
+from collections.abc import Callable
+from typing import Any, Final
+
+DROPPED: Final = "%d log lines were dropped because the log was not being read"
+MAX_QUEUED_BYTES: Final = 1 << 20
+# A write waits this long for a descriptor that is reported as writable. Later writes don't wait until it completes.
+_WRITE_SECONDS: Final = 0.25
+_EXIT_SECONDS: Final = 2.0
+
+
+def start(formatter: logging.Formatter) -> logging.Handler:
+    """Replace `sys.stderr` with a `LogStream`, and return a handler that writes to it.
+
+    Call this only in a process of our own. `logging.shutdown` waits briefly for any queued lines.
+    """
+    handler: logging.Handler
+    original = sys.__stderr__
+    if original is None or original is not sys.stderr:
+        handler = logging.StreamHandler()
+    else:
+        stream = LogStream(original.fileno(), lambda count: _describe_dropped(formatter, count))
+        sys.stderr = io.TextIOWrapper(stream, original.encoding, "backslashreplace", write_through=True)
+        handler = _Handler(stream)
+    handler.setFormatter(formatter)
+    return handler
+
+
+class LogStream(io.RawIOBase):
+    """Writes to a descriptor from a thread. `describe_dropped` returns the line that replaces a number of lines."""
+
+    name = "<stderr>"
+
+    def __init__(self, descriptor: int, describe_dropped: Callable[[int], bytes]) -> None:
+        self._descriptor = descriptor
+        self._describe_dropped = describe_dropped
+        self._pid = os.getpid()
+        self._changed = threading.Condition()
+        self._queue: collections.deque[bytes] = collections.deque()
+        self._queued_bytes = 0
+        self._dropped_lines = 0
+        self._is_writing = False
+        self._is_stalled = False
+        threading.Thread(target=self._run, name="log-writer", daemon=True).start()
+
+    def fileno(self) -> int:
+        return self._descriptor
+
+    def isatty(self) -> bool:
+        return os.isatty(self._descriptor)
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, buffer: Any) -> int:
+        data = bytes(buffer)
+        if not self._has_thread():
+            if self._poll(0):
+                self._write_all(data)
+            return len(data)
+        with self._changed:
+            if self._dropped_lines or self._queued_bytes >= MAX_QUEUED_BYTES:
+                self._dropped_lines += data.count(b"\n")
+                return len(data)
+            self._queue.append(data)
+            self._queued_bytes += len(data)
+            self._changed.notify_all()
+            if not self._is_stalled:
+                self._is_stalled = not (self._poll(0) and self._changed.wait_for(self._is_idle, _WRITE_SECONDS))
+        return len(data)
+
+    def drain(self) -> None:
+        """Wait briefly until all queued lines have been written."""
+        if self._has_thread():
+            with self._changed:
+                self._changed.wait_for(self._is_idle, _EXIT_SECONDS)
+
+    def _has_thread(self) -> bool:
+        """Return False in a forked child, and once the exiting interpreter has stopped its daemon threads."""
+        return os.getpid() == self._pid and not sys.is_finalizing()
+
+    def _is_idle(self) -> bool:
+        return not (self._queue or self._dropped_lines or self._is_writing)
+
+    def _run(self) -> None:
+        # The lines that were dropped or rejected, and that the log has yet to report.
+        lost_lines = 0
+        while True:
+            with contextlib.suppress(MemoryError):
+                data, dropped_lines = self._take()
+                lost_lines += dropped_lines
+                if lost_lines and self._write_all(self._describe_dropped(lost_lines)):
+                    lost_lines = 0
+                if not self._write_all(data):
+                    lost_lines += data.count(b"\n")
+
+    def _take(self) -> tuple[bytes, int]:
+        """Wait for the next data or, after the last data, for the number of lines that were dropped behind it."""
+        with self._changed:
+            self._is_writing = False
+            while self._is_idle():
+                self._is_stalled = False
+                self._changed.notify_all()
+                self._changed.wait()
+            self._is_writing = True
+            if self._queue:
+                self._queued_bytes -= len(self._queue[0])
+                return self._queue.popleft(), 0
+            dropped_lines = self._dropped_lines
+            self._dropped_lines = 0
+            return b"", dropped_lines
+
+    def _write_all(self, data: bytes) -> bool:
+        """Block until the data is written. Return False if the reader has exited, or the log's disk is full."""
+        while data:
+            try:
+                data = data[os.write(self._descriptor, data) :]
+            except BlockingIOError:
+                self._poll(None)
+            except OSError:
+                return False
+        return True
+
+    def _poll(self, timeout_ms: int | None) -> bool:
+        """Return whether a write would make progress or fail, rather than block."""
+        poller = select.poll()
+        poller.register(self._descriptor, select.POLLOUT)
+        return bool(poller.poll(timeout_ms))
+
+
+class _Handler(logging.StreamHandler):  # type: ignore[type-arg]
+    def __init__(self, stream: LogStream) -> None:
+        super().__init__()
+        self._log_stream = stream
+
+    def close(self) -> None:
+        self._log_stream.drain()
+        super().close()
+
+
+def _describe_dropped(formatter: logging.Formatter, count: int) -> bytes:
+    record = logging.LogRecord(__name__, logging.WARNING, __file__, 0, DROPPED, (count,), None)
+    return f"{formatter.format(record)}\n".encode()
