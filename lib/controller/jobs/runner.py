@@ -151,7 +151,9 @@ class _Runner:
 def _prepare_process(order: Order) -> None:
     """Lower this process's priority, and make it look to the job like an ordinary Python program."""
     faulthandler.enable()
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # A core file would contain the secrets.
+    # A core dump would contain the secrets. Only a limit of 1 also stops the kernel from piping it to apport.
+    if resource.getrlimit(resource.RLIMIT_CORE)[1] != 0:
+        resource.setrlimit(resource.RLIMIT_CORE, (1, 1))
     os.setpriority(os.PRIO_PROCESS, 0, max(_NICE, os.getpriority(os.PRIO_PROCESS, 0)))
     with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")  # If memory runs out, the kernel then kills jobs first.

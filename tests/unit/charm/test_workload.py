@@ -77,6 +77,12 @@ def test_service_stop_allows_handover_and_signals_only_the_main_process(machine:
     assert int(parsed["Service"]["LimitNOFILE"]) >= 65536
 
 
+def test_service_cannot_dump_core_even_to_a_pipe(machine: Machine):
+    workload.install(machine.charm_dir, UNIT, Options())
+
+    assert service(machine)["Service"]["LimitCORE"] == "1"
+
+
 def test_service_has_raised_cpu_priority(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
 

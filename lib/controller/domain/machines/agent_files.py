@@ -43,6 +43,7 @@ Restart=always
 RestartSec=0.2
 TimeoutStopSec=20
 UMask=0077
+LimitCORE=1
 
 [Install]
 WantedBy=multi-user.target

@@ -3,6 +3,7 @@
 import importlib.metadata
 import json
 import re
+import resource
 import subprocess
 import sys
 from pathlib import Path
@@ -266,3 +267,16 @@ def test_restore_runs_the_backups_version_and_repeats_no_slot(cluster):
     cluster.wait(lambda: len(slots.read_text().splitlines()) > before + 1, "it runs again")
     assert cluster.rows("job-billing", "SELECT count(*) FROM invoice") == [[3]]
     assert (started := slots.read_text().splitlines()) == sorted(set(started))
+
+
+def test_a_job_cannot_dump_core_even_to_a_pipe(single):
+    program = """
+        @job()
+        def limits(run):
+            import resource
+            sys.exit(f"core limit {resource.getrlimit(resource.RLIMIT_CORE)}")
+    """
+    single.install("limits", "1", program)
+
+    limit = min(abs(resource.getrlimit(resource.RLIMIT_CORE)[1]), 1)
+    assert f"core limit ({limit}, {limit})" in single.until("limits", "last-error")["last-error"]
