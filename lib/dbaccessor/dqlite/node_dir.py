@@ -90,6 +90,19 @@ def _read_generation(directory: Path) -> int | None:
     return int.from_bytes(buffer[:4], sys.byteorder)
 
 
+def is_mount_point(directory: Path) -> bool:
+    """Unlike `Path.is_mount`, this recognizes a bind mount, and doesn't mistake a Btrfs subvolume for a mount."""
+    return directory.is_dir() and _read_mount_id(directory) != _read_mount_id(directory.parent)
+
+
+def _read_mount_id(directory: Path) -> list[str]:
+    descriptor = os.open(directory, os.O_PATH | os.O_CLOEXEC)
+    try:
+        return re.findall(r"mnt_id:\s*(\d+)", Path(f"/proc/self/fdinfo/{descriptor}").read_text())
+    finally:
+        os.close(descriptor)
+
+
 def put_aside(directory: Path, into: Path, reason: str) -> Path:
     """Durably move `directory` into the directory `into`, on the same file system. Return its new path."""
     into.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -131,6 +131,8 @@ class Executor:
                 await self._supersede(action.epoch)
             case actions.PutAside():
                 await self.stop_node()
+                if self.store.has_files():
+                    self.store.require_replaceable_data()
                 if action.leader:
                     await self.commit_barrier.require(action.leader)
                 aside_dir = await _finish_in_thread(self.store.put_aside, action.reason)
@@ -191,6 +193,7 @@ class Executor:
         self.status_record.set_state("joining", action.reason)
         identity = self.monitor.identity or await self._new_identity(conf, action.leader)
         if action.anew:
+            self.store.require_replaceable_data()
             await self.stop_node()
             await self.commit_barrier.require(action.leader)
         if not self.node.running:
@@ -225,6 +228,7 @@ class Executor:
         def show(copied_bytes: int, total_bytes: int) -> None:
             if self.departure.stopping:
                 raise errors.NotReady("this member was asked to stop")
+            store.require_replaceable_data()
             self.status_record.set_state(
                 "joining", f"copying {leader}'s data: {copied_bytes >> 20} of {total_bytes >> 20} MiB"
             )

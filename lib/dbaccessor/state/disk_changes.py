@@ -92,6 +92,7 @@ def replace_data(
     `identity` has a new id and a new epoch. `build` returns the members that are left behind (`_leave_behind`). The old
     data is put aside. Raises DbAccessorError, OSError, or any error of `build`.
     """
+    store.require_replaceable_data()
     before = store.identity()
     epoch = identity.epoch
     journal = Journal(operation=operation, dqlite_id=identity.dqlite_id, epoch=epoch, replaced=before)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import msgspec
 
+from dbaccessor import errors
 from dbaccessor.dqlite import node_dir
 from dbaccessor.dqlite.raft import disk_log, salvage
 from dbaccessor.state.identity import DbState, Identity, Journal, Members
@@ -110,6 +111,16 @@ class Store(StateReader):
         libdqlite does not notice the loss.
         """
         return salvage.missing(disk_log.closed_until(self.data_dir), self.members().closed)
+
+    def require_replaceable_data(self) -> None:
+        """Raise Refused if the data directory is a link or a mount point. New data would end up on the wrong disk."""
+        is_link = self.data_dir.is_symlink()
+        if is_link or node_dir.is_mount_point(self.data_dir):
+            raise errors.Refused(
+                f"the data in {self.data_dir} must be replaced, but that is a"
+                f" {'symbolic link' if is_link else 'mount point'}: stop the member, make it an ordinary directory with"
+                f" the same files, and move all of {self.state_dir} to the other disk instead"
+            )
 
     def put_aside(self, reason: str) -> Path | None:
         """Move the data directory under aside/, with a copy of the identity inside. Return None if it has no files.

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import shutil
 import stat
+import subprocess
+import sys
 
 import msgspec
 import pytest
 
+from dbaccessor import errors
+from dbaccessor.state import disk_changes
 from dbaccessor.state.identity import (
     DbState,
     Epoch,
@@ -21,6 +25,7 @@ from dbaccessor.state.identity import (
 )
 from dbaccessor.state.reading import MARKER, NewerFile
 from dbaccessor.state.store import Store
+from message_facts import with_facts
 
 IDENTITY = Identity(cluster_uuid="u", controller_id="0", dqlite_id=7, epoch=Epoch(1, "ab"))
 
@@ -190,3 +195,33 @@ def test_a_deleted_state_directory_is_not_created_again(tmp_path):
         store.make_data_dir(7)
 
     assert not store.state_dir.exists()
+
+
+def test_linked_data_directory_is_not_replaced_but_one_in_a_linked_state_directory_is(store, tmp_path):
+    (tmp_path / "disk").mkdir()
+    store.state_dir.symlink_to(tmp_path / "disk")
+    store.make_data_dir(7)
+    store.require_replaceable_data()
+
+    store.data_dir.rename(tmp_path / "data")
+    store.data_dir.symlink_to(tmp_path / "data")
+    with pytest.raises(errors.Refused, match=with_facts("symbolic link", "move all of", store.state_dir)):
+        disk_changes.bootstrap(store, cluster_uuid="u", controller_id="0")
+
+    assert (store.marked_id(), store.journal()) == (7, None)
+
+
+@pytest.mark.needs("namespaces")
+def test_mounted_data_directory_is_not_replaced(store):
+    store.make_data_dir(7)
+    check = (
+        "import pathlib, sys\n"
+        "from dbaccessor.state.store import Store\n"
+        "Store(pathlib.Path(sys.argv[1])).require_replaceable_data()"
+    )
+    script = 'mount --bind "$1/dqlite" "$1/dqlite" && "$0" -c "$2" "$1"'
+
+    line = ["unshare", "--mount", "sh", "-c", script, sys.executable, store.state_dir, check]
+    done = subprocess.run(line, capture_output=True, text=True)
+
+    assert "that is a mount point" in done.stderr
