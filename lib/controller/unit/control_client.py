@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 from pathlib import Path
@@ -204,8 +205,16 @@ def unreachable(path: Path, error: NoSocket | SocketTimeout, instead: str = "") 
     instead = f". {instead}" if instead else ""
     if isinstance(error.__cause__, PermissionError):
         return Failure(f"only root can connect to controllerd ({path}): run this command with sudo{instead}", REFUSED)
-    if isinstance(error, SocketTimeout | ConnectionLost):
+    restart = f"run systemctl restart {SERVICE}"
+    if isinstance(error, SocketTimeout):
+        message = f"controllerd is running but not responding ({error})"
+        return Failure(f"{message}: check journalctl -u {SERVICE}, and if this persists, {restart}", UNREACHABLE)
+    if isinstance(error, ConnectionLost):
         return Failure(f"{error}; check journalctl -u {SERVICE}", UNREACHABLE)
+    if _is_in_use(path.parent):
+        message = f"a process is using {path.parent}, but is not listening on {path.name}"
+        causes = "wait if controllerd is starting or stopping, or a recovery is running"
+        return Failure(f"{message}: {causes}. Otherwise the socket has been deleted: {restart}", UNREACHABLE)
     if (unit := _unit_of(path.parent)) and not _has_files(path.parent):
         message = f"the charm has not started controllerd on {unit} yet"
         return Failure(f"{message}: `juju status {unit}` shows what the unit needs", UNREACHABLE)
@@ -227,6 +236,12 @@ def is_controller(state_dir: Path) -> bool:
 def _unit_of(state_dir: Path) -> str | None:
     """Return the unit that has this state directory, if this process is that unit's `hactl`."""
     return os.environ.get(UNIT) if os.environ.get(STATE_DIR) == str(state_dir) else None
+
+
+def _is_in_use(state_dir: Path) -> bool:
+    with contextlib.suppress(OSError):
+        return directory_lock.is_owned(state_dir)
+    return False
 
 
 def _has_files(state_dir: Path) -> bool:

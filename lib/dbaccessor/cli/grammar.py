@@ -63,7 +63,7 @@ def make_parser() -> argparse.ArgumentParser:
     status = add(
         "status",
         "Show the cluster's health and its members. The exit status is 0 if the cluster is healthy, 3 if it is"
-        " degraded, 4 if it has no quorum, and 5 if this member is not running or is still starting.",
+        " degraded, 4 if it has no quorum, and 5 if this member is stopped, starting or not responding.",
     )
     shell = add("sql", "Run SQL statements. If none are given, read them from the terminal or stdin.")
     shell.add_argument("statement", nargs="?", metavar="SQL", help="one or more statements")

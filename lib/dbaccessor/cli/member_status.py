@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 
 from dbaccessor.cli import directory_facts, status_view, table
-from dbaccessor.standalone import member_client
-from dbaccessor.state import status_socket
+from dbaccessor.standalone import member_client, sockets
+from dbaccessor.state import directory_lock, status_socket
 from dbaccessor.status import Status
 from dbaccessor.support import decoding
 from dbaccessor.support.sanitize import plain
@@ -61,4 +61,20 @@ def why_no_answer(directory: Path, error: Exception) -> str:
     state = member_client.ask(directory)  # A member has no status document before it knows its cluster.
     if state is not None and state.waits_for:
         return f"the member in {directory} is running but has no status yet: {state.waits_for}"
-    return f"no member is running in {directory}: start the service"
+    if not _is_in_use(directory):
+        return f"no member is running in {directory}: start the service"
+    if isinstance(error, FileNotFoundError | ConnectionRefusedError):
+        return (
+            f"a process is using {directory}, but is not listening for commands: wait if a member is starting or"
+            " stopping, or a restore is running. Otherwise the member's sockets have been deleted: restart it"
+        )
+    return (
+        f"the member in {directory} is running but not responding: check whether its process is paused or its disk"
+        " hangs. If it does not recover, kill it with SIGKILL, and start it again"
+    )
+
+
+def _is_in_use(directory: Path) -> bool:
+    with contextlib.suppress(OSError):
+        return any(directory_lock.is_owned(directory, name) for name in (sockets.LOCK, directory_lock.LOCK))
+    return False
