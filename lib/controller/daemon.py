@@ -65,12 +65,13 @@ from controller.unit import confinement, unix_http
 from dbaccessor import errors, process
 from dbaccessor.client.aio import schema as patching
 from dbaccessor.dqlite import kernel_aio, native, udf_loader
-from dbaccessor.member import watchdog
+from dbaccessor.member import process_limits, watchdog
 from dbaccessor.member.reporting.metrics import backup_metrics
 from dbaccessor.network.handshake import Outcome
 from dbaccessor.state import backup_times, directory_lock, sqlite_version
 from dbaccessor.state.reading import NewerFile
 from dbaccessor.status import Workers
+from dbaccessor.support import fatal_errors
 
 log = logging.getLogger("controllerd")
 
@@ -319,11 +320,13 @@ def main(arguments: list[str] | None = None) -> int:
     # Without this, a crash in Dqlite's C code would leave nothing in the log.
     faulthandler.enable()
     process.prepare()
-    watchdog.enable()
+    fatal_errors.enable()
+    process_limits.apply()
     try:
         unix_http.require_short(options.state_dir)
         options.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         library = native.load()
+        watchdog.enable()
         kernel_aio.require()
         udf_loader.load_for_applications()
         with directory_lock.sole_owner(options.state_dir):
@@ -344,7 +347,8 @@ def main(arguments: list[str] | None = None) -> int:
         return _exit_status(1)
     except Fatal as error:
         log.error("controllerd is exiting: %s", error, exc_info=error.__cause__)
-        return _exit_status(1)
+        logging.shutdown()
+        os._exit(1)  # The node may still be running, and an ordinary exit would wait for its threads.
     return _exit_status(0)
 
 
@@ -380,10 +384,12 @@ async def _run(
     launcher: Launcher,
     command: list[str],
 ) -> None:
+    fatal_errors.watch_loop(asyncio.get_running_loop())
     try:
         if await Daemon(state_dir, start_permit, library, folder, launcher).run():
             # The node has stopped. Do not wait for the old package's tasks and threads, which may never end.
             log.info("restarting controllerd")
+            logging.shutdown()
             if confinement.is_managed():
                 os._exit(0)
             os.execv(command[0], command)

@@ -18,7 +18,7 @@ from typing import Final
 _SIGEV_SIGNAL: Final = 0
 _SIGEV_THREAD: Final = 2
 _STDERR: Final = 2
-_STACKS_SIGNAL: Final = signal.SIGRTMAX - 1
+STACKS_SIGNAL: Final = signal.SIGRTMAX - 1
 # The CPU time between the stack dump, the message and the exit. The exit does not wait for a blocked stderr.
 _STEP_SECONDS: Final = 0.25
 
@@ -47,12 +47,12 @@ class CpuTimer:
         self._libc = ctypes.PyDLL("librt.so.1", use_errno=True)
         self._format = ctypes.create_string_buffer(message.replace("%", "%%").encode())
         events = (
-            _Event(signal=_STACKS_SIGNAL, how=_SIGEV_SIGNAL),
+            _Event(signal=STACKS_SIGNAL, how=_SIGEV_SIGNAL),
             self._make_call_event("warnx", ctypes.addressof(self._format)),
             self._make_call_event("_exit", 1),
         )
         self._timers = [self._create(event) for event in events]
-        faulthandler.register(_STACKS_SIGNAL, _STDERR)
+        faulthandler.register(STACKS_SIGNAL, _STDERR)
 
     def start(self, cpu_seconds: float) -> None:
         """Set the timer to expire after this much more CPU time, replacing any earlier setting."""

@@ -13,6 +13,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import signal
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -21,8 +22,8 @@ from typing import Final, NoReturn
 from dbaccessor import errors
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import LocalNode
-from dbaccessor.member.cpu_timer import CpuTimer
-from dbaccessor.support import ticks
+from dbaccessor.member.cpu_timer import STACKS_SIGNAL, CpuTimer
+from dbaccessor.support import fatal_errors, ticks
 
 log = logging.getLogger(__name__)
 
@@ -34,6 +35,7 @@ _POLL_SECONDS = 1.0
 _ANSWER_SECONDS: Final = 24 * 3600.0
 # Older libraries may run statements in their loop, and a statement may take minutes.
 _STATEMENTS_IN_THREADS: Final = (1, 18, 4)
+_REPORTED_SIGNALS: Final = (signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, STACKS_SIGNAL)
 _STUCK_EVENT_LOOP: Final = (
     "the watchdog is killing this member because it is using CPU time while its event loop is blocked; the stacks"
     " above show the blocking call"
@@ -43,12 +45,19 @@ _timer: CpuTimer | None = None
 
 
 def enable() -> None:
-    """Allow the watchdog to kill this process. Call this only in a process that is dedicated to its member."""
+    """Allow the watchdog to kill this process. Call this only in a process that is dedicated to its member.
+
+    If `faulthandler` is enabled by now, a crash report that blocks on stderr no longer prevents the exit.
+    """
     global _timer
     try:
         _timer = _timer or CpuTimer(_STUCK_EVENT_LOOP)
     except OSError as error:
         log.warning("this member is running without a watchdog because no CPU timer is available: %s", error)
+    library = native.load()
+    if library.has("dbaccessor_limit_crash_report"):
+        for number in _REPORTED_SIGNALS:
+            library.c.dbaccessor_limit_crash_report(number)
 
 
 def suspend() -> None:
@@ -129,12 +138,8 @@ def _resident_gib() -> float:
 
 
 def _kill_process(used_seconds: float) -> NoReturn:
-    """Exit with a message on stderr. The log of a `connect` member would only be forwarded in a later iteration."""
-    message = (
+    fatal_errors.exit_now(
         f"the watchdog is killing this member because libdqlite has used {used_seconds:.0f} s of CPU time without"
         " returning to its loop; look for a statement that takes that long to compile, such as one on deeply nested"
-        " views\n"
+        " views"
     )
-    with contextlib.suppress(OSError):
-        os.write(2, message.encode())
-    os._exit(1)

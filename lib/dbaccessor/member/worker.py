@@ -37,13 +37,15 @@ from dbaccessor.network.raft_terms import Terms
 from dbaccessor.state import directory_lock
 from dbaccessor.state.identity import Identity
 from dbaccessor.status import Status, Workers
-from dbaccessor.support import ticks
+from dbaccessor.support import fatal_errors, ticks
 
 log = logging.getLogger(__name__)
 
 _TICK_SECONDS = 0.25
 _CONF_SECONDS = 2.0
 _RETRY_SECONDS = 1.0
+# Stopping in an orderly way may depend on the very part that has failed.
+_EXIT_SECONDS = 30.0
 
 
 class Worker:
@@ -74,6 +76,7 @@ class Worker:
         self._loop = asyncio.get_running_loop()
         self._conf_due = 0.0
         self._retry_at = 0.0
+        self._failed_action: actions.Action | None = None
 
     async def run(self) -> None:
         """Run the node until cancelled. Raises only errors that need an operator or a new process."""
@@ -87,6 +90,9 @@ class Worker:
                     for part in parts.background:
                         group.create_task(part.run())
                     await self._keep_deciding()
+            except Exception:
+                fatal_errors.exit_within(_EXIT_SECONDS)
+                raise
             finally:
                 parts.databases.close()
                 parts.leader_check.close()
@@ -98,6 +104,7 @@ class Worker:
         parts = self.parts
         while True:
             parts.wake.clear()
+            parts.proxy.thread.raise_if_failed()
             async with parts.commands.action_lock:
                 if parts.commands.failure is not None:
                     raise parts.commands.failure
@@ -191,9 +198,12 @@ class Worker:
         # If this member is unreachable, its peers may only appear silent, so the only safe actions stop the node.
         if parts.listening.unreachable and not isinstance(action, actions.PutAside | actions.Supersede):
             return
-        log.info("%s: %s", type(action).__name__.lower(), action.reason)
+        level = logging.DEBUG if action == self._failed_action else logging.INFO
+        log.log(level, "%s: %s", type(action).__name__.lower(), action.reason)
+        self._failed_action = action
         with parts.metrics.action(type(action).__name__):
             await parts.executor.execute(action)
+        self._failed_action = None
         parts.monitor.publish()
         parts.wake.set()
 

@@ -8,13 +8,16 @@ The engine stops raft at the first failed write. The node restarts as soon as a 
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import logging
 import math
 import os
+import queue
 import tempfile
 import threading
 import time
+import weakref
 from collections.abc import Callable
 from concurrent import futures
 from pathlib import Path
@@ -42,6 +45,10 @@ class Fault(NamedTuple):
     remedy: str
 
 
+# Each request is the future for one write's result. None stops the thread.
+_Requests = queue.SimpleQueue[futures.Future[Fault | None] | None]
+
+
 class Disk:
     """Checks that the state directory's disk has free space and accepts writes.
 
@@ -61,6 +68,9 @@ class Disk:
         self._writing: futures.Future[Fault | None] | None = None
         self._write_started_at = -math.inf
         self._write_fault: Fault | None = None
+        self._writer: threading.Thread | None = None
+        self._requests: _Requests = queue.SimpleQueue()
+        weakref.finalize(self, self._requests.put, None)
 
     @property
     def problem(self) -> str | None:
@@ -116,14 +126,15 @@ class Disk:
         return None if free_space.has_room(stats) else Fault(free_space.full(self._directory), free_space.REMEDY)
 
     def _check_writes(self) -> Fault | None:
+        if self._writer is None or not self._writer.is_alive():
+            self._start_writer()
         seconds = self._clock() - self._write_started_at
         if self._writing is None:
             is_healthy = self.failure is None and self._write_fault is None
             if seconds >= (_WRITE_PERIOD_SECONDS if is_healthy else min(_WRITE_PERIOD_SECONDS, _MIN_PAUSE_SECONDS)):
                 self._write_started_at = self._clock()
                 self._writing = futures.Future()
-                # A daemon thread, because a write that hangs must not keep the process from exiting.
-                threading.Thread(target=self._write, args=(self._writing,), name="disk-check", daemon=True).start()
+                self._requests.put(self._writing)
         elif self._writing.done():
             self._write_fault = self._writing.result()
             self._writing = None
@@ -136,18 +147,30 @@ class Disk:
             )
         return self._write_fault
 
-    def _write(self, outcome: futures.Future[Fault | None]) -> None:
-        fault = None
-        try:
-            with tempfile.TemporaryFile(dir=self._directory, buffering=0) as file:
-                file.write(b"\0")
-                os.fdatasync(file.fileno())
-        except OSError as error:
-            if error.errno not in _OUT_OF_RESOURCES:
-                fault = Fault(
-                    f"the disk that holds {self._directory} rejects writes: {error.strerror or error}", _repair_remedy()
-                )
-        outcome.set_result(fault)
+    def _start_writer(self) -> None:
+        """Start the one thread that makes all writes. A thread per write could fail to start, or hang doing so."""
+        self._writing = None
+        # A daemon thread, because a write that hangs must not keep the process from exiting.
+        arguments = self._directory, self._requests
+        self._writer = threading.Thread(target=_serve_writes, args=arguments, name="disk-check", daemon=True)
+        with contextlib.suppress(RuntimeError):  # No thread is available. The next poll tries again.
+            self._writer.start()
+
+
+def _serve_writes(directory: Path, requests: _Requests) -> None:
+    while (outcome := requests.get()) is not None:
+        outcome.set_result(_write(directory))
+
+
+def _write(directory: Path) -> Fault | None:
+    try:
+        with contextlib.suppress(MemoryError), tempfile.TemporaryFile(dir=directory, buffering=0) as file:
+            file.write(b"\0")
+            os.fdatasync(file.fileno())
+    except OSError as error:
+        if error.errno not in _OUT_OF_RESOURCES:
+            return Fault(f"the disk that holds {directory} rejects writes: {error.strerror or error}", _repair_remedy())
+    return None
 
 
 def _repair_remedy() -> str:

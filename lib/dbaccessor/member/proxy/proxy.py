@@ -159,7 +159,7 @@ class Proxy:
 
     def _begin_accepting(self, endpoint: tuple[str, int]) -> None:
         server_socket = listener.open_listener(*endpoint)
-        self._accept_tasks[endpoint] = self.thread.loop.create_task(self._accept(server_socket))
+        self._accept_tasks[endpoint] = self.thread.start_essential_task(self._accept(server_socket))
         self._accept_tasks[endpoint].add_done_callback(lambda _: server_socket.close())
 
     async def _stop_listening(self) -> None:

@@ -8,6 +8,8 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future
 from typing import Any, TypeVar
 
+from dbaccessor.support import fatal_errors
+
 _T = TypeVar("_T")
 
 
@@ -17,17 +19,24 @@ class ProxyThread:
     def __init__(self) -> None:
         self.background: list[Callable[[], Coroutine[Any, Any, None]]] = []
         self.serving: set[asyncio.Task[None]] = set()
-        self._thread = threading.Thread(target=lambda: self.loop.run_forever(), name="dqlite-proxy", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="dqlite-proxy", daemon=True)
         self._background_tasks: list[asyncio.Task[None]] = []
+        self._failure: BaseException | None = None
 
     def start(self) -> None:
         self.loop = asyncio.new_event_loop()
+        fatal_errors.watch_loop(self.loop)
         self._thread.start()
         self.loop.call_soon_threadsafe(self._start_background)
 
     @property
     def is_running(self) -> bool:
         return self._thread.is_alive()
+
+    def raise_if_failed(self) -> None:
+        """Raise RuntimeError if the thread or an essential task has died, for example for lack of memory."""
+        if self._failure is not None:
+            raise RuntimeError(f"the proxy has failed: {self._failure!r}") from self._failure
 
     async def stop(self) -> None:
         """Cancel the tasks and stop the thread. Call this on another event loop."""
@@ -59,6 +68,12 @@ class ProxyThread:
 
     # Everything below runs on the thread itself.
 
+    def start_essential_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run `work`, without which the member cannot serve. `raise_if_failed` reports its exception."""
+        task = self.loop.create_task(work)
+        task.add_done_callback(self._record_failure)
+        return task
+
     def start_connection_task(self, work: Coroutine[Any, Any, None], close: Callable[[], None]) -> asyncio.Task[None]:
         """Run `work`, which serves one connection. When its task ends, call `close`, even if `work` never started."""
         task = self.loop.create_task(work)
@@ -72,7 +87,21 @@ class ProxyThread:
         await _cancel(list(self.serving))
 
     def _start_background(self) -> None:
-        self._background_tasks = [self.loop.create_task(work()) for work in self.background]
+        self._background_tasks = [self.start_essential_task(work()) for work in self.background]
+
+    def _record_failure(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled():
+            self._failure = self._failure or task.exception()
+
+    def _run(self) -> None:
+        # Resume after a failure, because other threads may be waiting for a call, and the worker has to stop the proxy.
+        while True:
+            try:
+                self.loop.run_forever()
+            except MemoryError as error:
+                self._failure = error
+            else:
+                return
 
 
 async def _cancel(tasks: list[asyncio.Task[None]]) -> None:

@@ -28,6 +28,8 @@ _CHUNK_BYTES = 64 * 1024
 _TLS_RECORD_BYTES = 16 * 1024
 # Yield to the loop's other callbacks after this many reads.
 _MAX_READS = 8
+# After a MemoryError, bytes that were already read may be lost, so the stream must not continue.
+_FAILURES = (OSError, MemoryError)
 
 Listener = Callable[[memoryview], None]
 # A Filter is called with each chunk that was read, and returns the bytes to forward.
@@ -245,7 +247,7 @@ class _Direction:
         try:
             if not self.stopped:
                 self._write(data)
-        except OSError:
+        except _FAILURES:
             self._fail()
 
     def _copy(self) -> None:
@@ -265,7 +267,7 @@ class _Direction:
                     break
         except NOT_NOW:
             return
-        except OSError:
+        except _FAILURES:
             self._fail()
 
     def _write(self, data: memoryview) -> None:
@@ -289,7 +291,7 @@ class _Direction:
                 self.blocked_since = self.loop.time()
         except NOT_NOW:
             return
-        except OSError:
+        except _FAILURES:
             self._fail()
             return
         self.blocked_since = None

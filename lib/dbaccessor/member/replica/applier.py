@@ -82,8 +82,8 @@ class Applier:
 
     @property
     def is_stopping(self) -> bool:
-        """Return whether `stop` has been called. The thread will exit, even if that call timed out."""
-        return self._stopping.is_set()
+        """Return whether the thread has died, or will exit because `stop` was called, even if that call timed out."""
+        return self._stopping.is_set() or not self._thread.is_alive()
 
     def stop(self, timeout_seconds: float) -> bool:
         """Ask the thread to delete the replica and exit. Return whether it did so in time."""

@@ -8,7 +8,6 @@ import logging
 import os
 import signal
 import socket
-import threading
 from collections.abc import Callable, Collection, Coroutine, Iterable
 from pathlib import Path
 from typing import NoReturn
@@ -20,7 +19,7 @@ from dbaccessor import __version__, authority, errors, process
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.conf import BadConf, Changes
 from dbaccessor.dqlite import kernel_aio, native
-from dbaccessor.member import watchdog
+from dbaccessor.member import process_limits, watchdog
 from dbaccessor.member.proxy import listener
 from dbaccessor.member.reporting.metrics import Metrics
 from dbaccessor.member.worker import Worker
@@ -36,7 +35,7 @@ from dbaccessor.state import socket_server
 from dbaccessor.state.socket_server import Caller
 from dbaccessor.state.store import Store
 from dbaccessor.status import Status, without_node_ids
-from dbaccessor.support import ticks
+from dbaccessor.support import fatal_errors, ticks
 from dbaccessor.support.text import host_port
 
 log = logging.getLogger(__name__)
@@ -140,6 +139,8 @@ class Member:
             loop.add_signal_handler(number, self.clients.must_stop.set)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
         logging.getLogger().addHandler(LogSender(self.clients))
+        fatal_errors.enable()
+        fatal_errors.watch_loop(loop)
         try:
             async with asyncio.TaskGroup() as group:
                 # Register the first client before any other, and before the node can fail.
@@ -148,12 +149,13 @@ class Member:
                 node = group.create_task(self._run_node(functions))
                 await self.clients.must_stop.wait()
                 self._exit_if_moved()
-                threading.Timer(_STOP_SECONDS, os._exit, (1,)).start()
+                fatal_errors.exit_within(_STOP_SECONDS)
                 node.cancel()
                 await asyncio.wait({node})
                 for task in others:
                     task.cancel()
         except Exception as error:  # noqa: BLE001
+            fatal_errors.exit_within(_STOP_SECONDS)
             ending = self._report(errors.unwrap_group(error))
         await asyncio.sleep(0)  # Let the last log records be sent.
         self.clients.end(ending)
@@ -208,6 +210,7 @@ class Member:
             os._exit(0)
 
     async def _run_node(self, functions: tuple[str, ...]) -> None:
+        process_limits.apply()
         native.load()
         kernel_aio.require()
         os.chdir("/")  # The program's directory may be a mount, or a release that is about to be deleted.

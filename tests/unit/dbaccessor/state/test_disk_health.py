@@ -105,3 +105,16 @@ def test_pause_doubles_while_the_node_fails_although_the_checks_pass(tmp_path, m
         disk.record_start()
 
     assert pauses == [0.5, 1, 2, 4, 8, 16, 30, 30, 0.5]
+
+
+def test_checks_need_no_new_thread_and_end_with_their_disk(tmp_path, monkeypatch):
+    disk, calls = Disk(tmp_path), failing_with(monkeypatch, errno.ENOMEM)
+    disk.poll()
+    writer = disk._writer
+    monkeypatch.setattr(threading.Thread, "start", lambda _: pytest.fail("a thread was started"))
+
+    poll_until(disk, lambda: len(calls) > 3)
+
+    del disk
+    writer.join(30)
+    assert not writer.is_alive()
