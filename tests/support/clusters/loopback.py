@@ -70,6 +70,8 @@ class Cluster:
         self.start_at_boot = False
         # A command prefix for the program, such as `nice -n 5`.
         self.before: list[str] = []
+        # Where controllers write their logs, instead of `N.log` in `root`.
+        self.log_paths: dict[int, Path] = {}
 
     def __enter__(self) -> Cluster:
         return self
@@ -150,7 +152,7 @@ class Cluster:
             told = ["--state-dir", str(self.state_dir(n))]
             told += ["--start-permit", str(self._permit(n))] if self.start_at_boot else []
             before = self.enter(n)
-            with (self.root / f"{n}.log").open("ab") as log:
+            with self.log_paths.get(n, self.root / f"{n}.log").open("ab") as log:
                 if (self.program[0], self.paths[0], before) == ("-m", LIB, []):
                     module, words = self._module(crash)
                     files = 0, 1, log.fileno()
@@ -232,7 +234,10 @@ class Cluster:
         return self._processes[n].pid
 
     def alive(self, n: int) -> bool:
-        return self._processes[n].poll() is None
+        return self.exit_status(n) is None
+
+    def exit_status(self, n: int) -> int | None:
+        return self._processes[n].poll()
 
     def status(self, n: int) -> dict[str, Any]:
         """Return the status document, or {} if the daemon is not running."""

@@ -79,13 +79,13 @@ def inject_faults(stage: Stage, seed: int, seconds: float) -> None:
         while time.monotonic() < end:
             if stage.changes() and rng.random() < _CHANGE_CHANCE:
                 # Run an operator's change and a fault concurrently.
-                name, victim = rng.choice(sorted(stage.changes())), _victim(stage, rng)
+                name, victim = rng.choice(sorted(stage.changes())), choose_victim(stage, rng)
                 change = operator.submit(_change, stage, name, random.Random(rng.random()), victim)
                 while not change.done() and time.monotonic() < end and rng.random() < _BESIDE_CHANCE:
-                    _fault(stage, rng)
+                    inject_one_fault(stage, rng)
                 change.result()
             else:
-                _fault(stage, rng)
+                inject_one_fault(stage, rng)
             time.sleep(rng.uniform(0.1, 1.5))
 
 
@@ -100,15 +100,15 @@ def operate_under_faults(stage: OperatedStage, seed: int, seconds: float, names:
     left: list[str] = []
     while time.monotonic() < end:
         left = left or rng.sample(names, len(names))
-        name, victim = left.pop(), _victim(stage, rng)
-        with _told(stage, name, victim), stage.operations()[name](rng, victim):
+        name, victim = left.pop(), choose_victim(stage, rng)
+        with recorded(stage, name, victim), stage.operations()[name](rng, victim):
             for _ in range(rng.randint(0, 2)):
                 time.sleep(rng.uniform(0.0, 1.5))
-                _fault(stage, rng)
+                inject_one_fault(stage, rng)
             time.sleep(rng.uniform(*_MISTAKE_SECONDS))
         if rng.random() < 0.5:
             time.sleep(rng.uniform(0.0, 1.5))
-            _fault(stage, rng)
+            inject_one_fault(stage, rng)
         stage.mend()
         done[name] += 1
     return done
@@ -137,31 +137,31 @@ def scale_under_faults(stage: ScalableStage, seed: int) -> None:
             stage.until_whole(count)
         else:
             time.sleep(rng.uniform(0.0, 3.0))
-        victim = _victim(stage, rng)
+        victim = choose_victim(stage, rng)
         offered = stage.faults()
-        with _told(stage, name, victim), offered.get(name, offered["kill"])(rng, victim):
+        with recorded(stage, name, victim), offered.get(name, offered["kill"])(rng, victim):
             time.sleep(rng.uniform(0.5, 2.0))
         stage.until_whole(count)
 
 
 def _change(stage: Stage, name: str, rng: random.Random, victim: str) -> None:
-    with _told(stage, name, victim):
+    with recorded(stage, name, victim):
         stage.changes()[name](rng, victim)
 
 
-def _fault(stage: Stage, rng: random.Random) -> None:
+def inject_one_fault(stage: Stage, rng: random.Random) -> None:
     offered = sorted(stage.faults())
     with contextlib.ExitStack() as force:
         for _ in range(2 if rng.random() < _TOGETHER_CHANCE else 1):
             name = rng.choices(offered, [_WEIGHTS.get(n, 2) for n in offered])[0]
-            victim = _victim(stage, rng)
-            force.enter_context(_told(stage, name, victim))
+            victim = choose_victim(stage, rng)
+            force.enter_context(recorded(stage, name, victim))
             force.enter_context(stage.faults()[name](rng, victim))
             time.sleep(rng.uniform(0.0, 0.4))
         time.sleep(rng.uniform(0.1, 2.0))
 
 
-def _victim(stage: Stage, rng: random.Random) -> str:
+def choose_victim(stage: Stage, rng: random.Random) -> str:
     """Choose a victim. Half of the time it is the leader, whose loss has the greatest effect."""
     names = stage.controllers()
     other = rng.choice(names)
@@ -170,7 +170,7 @@ def _victim(stage: Stage, rng: random.Random) -> str:
 
 
 @contextlib.contextmanager
-def _told(stage: Stage, name: str, victim: str) -> Iterator[None]:
+def recorded(stage: Stage, name: str, victim: str) -> Iterator[None]:
     stage.tell("fault", name=name, victim=victim, at=time.monotonic())
     yield
     stage.tell("over", name=name, victim=victim, at=time.monotonic())

@@ -59,6 +59,18 @@ class LoopbackStage:
     def controllers(self) -> list[str]:
         return [str(n) for n in self._named]
 
+    def pid(self, name: str) -> int:
+        return self._cluster.pid(int(name))
+
+    def exit_status(self, name: str) -> int | None:
+        return self._cluster.exit_status(int(name))
+
+    def start(self, name: str) -> None:
+        self._cluster.start(int(name))
+
+    def until_writing(self) -> None:
+        self._clients.until_asking()
+
     def leader(self) -> str | None:
         for n in self._named:
             if n not in self._paused and self._cluster.alive(n):
@@ -103,9 +115,9 @@ class LoopbackStage:
 
     def mend(self) -> float:
         """Revive every controller, and wait until the cluster has recovered. Return the elapsed seconds."""
-        return self._cluster.wait(self._is_whole, f"{len(self._named)} members serve, in their roles", 60)
+        return self._cluster.wait(self.is_whole, f"{len(self._named)} members serve, in their roles", 60)
 
-    def _is_whole(self) -> bool:
+    def is_whole(self) -> bool:
         count = len(self._named)
         roles = (min(3, count), max(0, count - 3), 0)
         return self._cluster.serving(*self._named) and self._cluster.role_counts(self._named[0]) == roles
@@ -192,7 +204,7 @@ class LoopbackStage:
         """
         data = self._cluster.state_dir(int(victim)) / "dqlite"
         with self._lock:
-            may_copy = len(self._named) <= 3 or (not self._paused and self._is_whole())
+            may_copy = len(self._named) <= 3 or (not self._paused and self.is_whole())
         with self._killed(int(victim)):
             if may_copy and data.exists():
                 shutil.copytree(data, data.with_name("copy"))
