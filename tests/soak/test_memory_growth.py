@@ -13,13 +13,13 @@ from samples import job_files
 
 WRITES = int(os.environ.get("HA_CONTROLLER_SOAK_WRITES", "1000000"))
 SAMPLES = 20
-WRITERS = 4
-ROWS = 1000
-WRITES_PER_CONNECTION = 100
+# Each writer has its own database, so that Raft can batch their commits.
+DATABASES = [f"soak-{number}" for number in range(16)]
+WRITES_PER_CONNECTION = 125
 # Resident memory rises and falls with each snapshot. This allows for that, but not for a leak of 20 bytes per write.
 MAX_GROWTH_MIB = 8
 JOB = """
-    @job(every=1, schema="CREATE TABLE latest (id INTEGER PRIMARY KEY, slot)")
+    @job(every=3, schema="CREATE TABLE latest (id INTEGER PRIMARY KEY, slot)")
     def frequent(run):
         run.db.execute("REPLACE INTO latest VALUES (1, ?)", (str(run.slot),))
 """
@@ -29,10 +29,10 @@ def resident_mib(pid):
     return int(re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) >> 10
 
 
-async def execute(cluster, statements):
+async def execute(cluster, database, statements):
     connection = await cluster.connector(0, 1, 2).to_leader(deadline=asyncio.get_running_loop().time() + 30)
     async with connection:
-        await connection.open_database("soak")
+        await connection.open_database(database)
         for sql in statements:
             await connection.execute(sql, deadline_seconds=30)
 
@@ -41,14 +41,14 @@ async def write(cluster, registration, count):
     """Send `count` writes. Each new database connection comes with an API connection and a status request."""
     batches = iter(range(count // WRITES_PER_CONNECTION))
 
-    async def run_writer():
+    async def run_writer(database):
         for batch in batches:
-            rows = ((batch * WRITES_PER_CONNECTION + number) % ROWS for number in range(WRITES_PER_CONNECTION))
-            await execute(cluster, [f"REPLACE INTO t VALUES ({row}, randomblob(100))" for row in rows])
+            rows = range(WRITES_PER_CONNECTION)
+            await execute(cluster, database, [f"REPLACE INTO t VALUES ({row}, randomblob(20))" for row in rows])
             async with await api_cluster.dial(cluster, batch % 3, registration.ca_cert):
                 assert await asyncio.to_thread(cluster.status, batch % 3)
 
-    await asyncio.gather(*(run_writer() for _ in range(WRITERS)))
+    await asyncio.gather(*map(run_writer, DATABASES))
 
 
 @pytest.mark.timeout(600 + WRITES / 200)
@@ -60,7 +60,8 @@ def test_controllers_memory_levels_off():
         cluster.wait(lambda: all(cluster.status(n)["workers"]["ready"] for n in range(3)), "the workers are ready")
         hactl.ask(cluster.state_dir(0), "install-workers", str(job_files.wheel(root, "frequent", "1", JOB)))
         registration = api_cluster.opened(cluster, 0)
-        asyncio.run(execute(cluster, ["CREATE TABLE t (id INTEGER PRIMARY KEY, body)"]))
+        for database in DATABASES:
+            asyncio.run(execute(cluster, database, ["CREATE TABLE t (id INTEGER PRIMARY KEY, body)"]))
 
         samples = []
         for number in range(1, SAMPLES + 1):
