@@ -71,7 +71,7 @@ from dbaccessor.network.handshake import Outcome
 from dbaccessor.state import backup_times, directory_lock, sqlite_version
 from dbaccessor.state.reading import NewerFile
 from dbaccessor.status import Workers
-from dbaccessor.support import fatal_errors
+from dbaccessor.support import fatal_errors, log_stream
 
 log = logging.getLogger("controllerd")
 
@@ -384,16 +384,19 @@ async def _run(
     launcher: Launcher,
     command: list[str],
 ) -> None:
-    fatal_errors.watch_loop(asyncio.get_running_loop())
+    fatal_errors.watch_loop(asyncio.get_running_loop(), isolation.is_plugin_callback)
     try:
         if await Daemon(state_dir, start_permit, library, folder, launcher).run():
             # The node has stopped. Do not wait for the old package's tasks and threads, which may never end.
             log.info("restarting controllerd")
-            logging.shutdown()
+            log_stream.drain()
             if confinement.is_managed():
                 os._exit(0)
             os.execv(command[0], command)
         folder.close()
+    except Exception:
+        fatal_errors.exit_within(_ABANDON_SECONDS)
+        raise
     finally:
         # Cancel the remaining tasks. If one does not stop, exit immediately, because asyncio.run would wait for it
         # forever. Nothing is lost, because the node has already stopped.

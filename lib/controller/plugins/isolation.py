@@ -154,6 +154,10 @@ def run(main: Coroutine[Any, Any, _T]) -> _T:
         return task.result()
 
 
+def is_plugin_callback(handle: asyncio.Handle) -> bool:
+    return _CURRENT in handle._context  # type: ignore[attr-defined]  # `get_context` needs Python 3.12.
+
+
 def has_busy_threads() -> bool:
     """Return whether a plugin's call is still running in a thread, which would block the interpreter's exit."""
     return bool(_ALL_CALLS)

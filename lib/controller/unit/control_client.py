@@ -213,8 +213,8 @@ def unreachable(path: Path, error: NoSocket | SocketTimeout, instead: str = "") 
         return Failure(f"{error}; check journalctl -u {SERVICE}", UNREACHABLE)
     if _is_in_use(path.parent):
         message = f"a process is using {path.parent}, but is not listening on {path.name}"
-        causes = "wait if controllerd is starting or stopping, or a recovery is running"
-        return Failure(f"{message}: {causes}. Otherwise the socket has been deleted: {restart}", UNREACHABLE)
+        causes = "If controllerd is starting or stopping, or a recovery is running, wait"
+        return Failure(f"{message}. {causes}. Otherwise the socket has been deleted: {restart}", UNREACHABLE)
     if (unit := _unit_of(path.parent)) and not _has_files(path.parent):
         message = f"the charm has not started controllerd on {unit} yet"
         return Failure(f"{message}: `juju status {unit}` shows what the unit needs", UNREACHABLE)

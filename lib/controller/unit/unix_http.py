@@ -22,6 +22,8 @@ import urllib.parse
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
+from dbaccessor.support import fatal_errors
+
 log = logging.getLogger(__name__)
 
 CONFIG_CHANGE = "configchange.socket"
@@ -163,8 +165,7 @@ def serving(path: Path, routes: Mapping[tuple[str, str], Handler]) -> Iterator[N
         server = _Server(str(path), routes)
     finally:
         os.umask(previous)
-    # With a poll interval of None, the thread sleeps until a client connects or `server.end` wakes it.
-    thread = threading.Thread(target=server.serve_forever, args=(None,), name=path.name, daemon=True)
+    thread = threading.Thread(target=server.run, name=path.name, daemon=True)
     thread.start()
     try:
         yield
@@ -203,8 +204,15 @@ class _Server(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
         self.routes = routes
         self._ending = False
 
+    def run(self) -> None:
+        try:
+            # With a poll interval of None, the thread sleeps until a client connects or `end` wakes it.
+            self.serve_forever(None)  # type: ignore[arg-type]
+        except MemoryError:
+            fatal_errors.exit_now(fatal_errors.NO_MEMORY)
+
     def end(self) -> None:
-        """Stop `serve_forever`, which runs on another thread."""
+        """Make `run` return on its thread."""
         self._ending = True
         self.socket.shutdown(socket.SHUT_RDWR)
         self.shutdown()

@@ -65,9 +65,11 @@ def why_no_answer(directory: Path, error: Exception) -> str:
         return f"no member is running in {directory}: start the service"
     if isinstance(error, FileNotFoundError | ConnectionRefusedError):
         return (
-            f"a process is using {directory}, but is not listening for commands: wait if a member is starting or"
-            " stopping, or a restore is running. Otherwise the member's sockets have been deleted: restart it"
+            f"a process is using {directory}, but is not listening for commands. If a member is starting or stopping,"
+            " or a restore is running, wait. Otherwise the member's sockets have been deleted: restart it"
         )
+    if state is not None or not isinstance(error, TimeoutError | BlockingIOError):
+        return f"the member in {directory} is running, but the request failed ({error}): try again"
     return (
         f"the member in {directory} is running but not responding: check whether its process is paused or its disk"
         " hangs. If it does not recover, kill it with SIGKILL, and start it again"

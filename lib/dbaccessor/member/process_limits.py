@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import resource
 from typing import Final
@@ -17,9 +18,9 @@ _MEMORY_LIMITS: Final = {"ulimit -v": resource.RLIMIT_AS, "ulimit -d": resource.
 def apply() -> None:
     """Raise the soft limit on open files, and log a warning for each limit that can stop the member."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    open_files = max(soft, min(hard, OPEN_FILES))
-    resource.setrlimit(resource.RLIMIT_NOFILE, (open_files, hard))
-    if open_files < MIN_OPEN_FILES:
+    with contextlib.suppress(ValueError, OSError):  # A sandbox may forbid the call.
+        resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
+    if (open_files := resource.getrlimit(resource.RLIMIT_NOFILE)[0]) < MIN_OPEN_FILES:
         log.warning(
             "this member can open only %d files, which limits its connections: raise `ulimit -Hn` to %d",
             open_files,

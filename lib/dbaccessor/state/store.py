@@ -118,8 +118,8 @@ class Store(StateReader):
         if is_link or node_dir.is_mount_point(self.data_dir):
             raise errors.Refused(
                 f"the data in {self.data_dir} must be replaced, but that is a"
-                f" {'symbolic link' if is_link else 'mount point'}: stop the member, make it an ordinary directory with"
-                f" the same files, and move all of {self.state_dir} to the other disk instead"
+                f" {'symbolic link' if is_link else 'mount point'}: stop the member, replace {DATA} with an ordinary"
+                f" directory that has the same files, and move all of {self.state_dir} to the other disk instead"
             )
 
     def put_aside(self, reason: str) -> Path | None:

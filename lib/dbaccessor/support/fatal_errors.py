@@ -8,20 +8,27 @@ Only `exit_now` has an effect until `enable` is called, so a user's program is n
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import logging
+import functools
 import math
 import os
 import queue
+import signal
 import sys
 import threading
 import time
-from typing import Any, Final, NoReturn
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final, NoReturn
+
+from dbaccessor.support import log_stream
+
+if TYPE_CHECKING:
+    import asyncio
 
 _REPEAT_SECONDS: Final = 60.0
 _MAX_REMEMBERED_ERRORS: Final = 100
-_NO_MEMORY: Final = "this process is exiting because it ran out of memory"
+_MESSAGE_SECONDS: Final = 5
+NO_MEMORY: Final = "this process is exiting because it ran out of memory"
 
 # Receives unraisable exceptions, and the monotonic times by which the process must have exited.
 _events: queue.SimpleQueue[Any] | None = None
@@ -34,14 +41,17 @@ def enable() -> None:
     if _events is None:
         _events = queue.SimpleQueue()
         threading.Thread(target=_watch, args=(_events, sys.unraisablehook), name="fatal-errors", daemon=True).start()
+        os.register_at_fork(after_in_child=functools.partial(setattr, sys, "unraisablehook", sys.unraisablehook))
         # The hook must not be a Python function, because the dying thread has no memory for a frame.
         sys.unraisablehook = _events.put
 
 
-def watch_loop(loop: asyncio.AbstractEventLoop) -> None:
-    """Exit if one of the loop's callbacks runs out of memory, and log a repeated system error only once a minute."""
+def watch_loop(
+    loop: asyncio.AbstractEventLoop, is_dispensable: Callable[[asyncio.Handle], bool] = lambda _: False
+) -> None:
+    """Exit if an essential callback runs out of memory, and log a repeated system error only once a minute."""
     if _events is not None:
-        loop.set_exception_handler(_handle_loop_error)
+        loop.set_exception_handler(functools.partial(_handle_loop_error, is_dispensable))
 
 
 def exit_within(seconds: float) -> None:
@@ -53,8 +63,9 @@ def exit_within(seconds: float) -> None:
 def exit_now(reason: str) -> NoReturn:
     """Exit with status 1 and a message on stderr. A `connect` member's log would only be forwarded by its loop."""
     try:
+        signal.alarm(_MESSAGE_SECONDS)  # stderr may be a file on a disk that hangs.
         sys.stderr.write(f"{reason}\n")
-        logging.shutdown()
+        log_stream.drain()
     finally:
         os._exit(1)
 
@@ -67,7 +78,7 @@ def _watch(events: queue.SimpleQueue[Any], original_hook: Any) -> NoReturn:
             if isinstance(event, float):
                 deadline = min(deadline, event)
             elif _is_fatal(event):
-                exit_now(_NO_MEMORY)
+                exit_now(NO_MEMORY)
             else:
                 with contextlib.suppress(Exception):
                     original_hook(event)
@@ -79,15 +90,19 @@ def _watch(events: queue.SimpleQueue[Any], original_hook: Any) -> NoReturn:
 
 
 def _is_fatal(unraisable: Any) -> bool:
+    # From Python 3.13 on, the message includes the thread's repr, and is therefore missing if there is no memory.
+    is_undescribed = unraisable.err_msg is None and unraisable.object is None
+    is_from_thread = is_undescribed or "in thread started by" in (unraisable.err_msg or "")
     # Python 3.11 raises SystemError if it cannot allocate a thread's first frame.
-    is_from_thread = "in thread started by" in (unraisable.err_msg or "")
     return is_from_thread and issubclass(unraisable.exc_type, MemoryError | SystemError)
 
 
-def _handle_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+def _handle_loop_error(
+    is_dispensable: Callable[[asyncio.Handle], bool], loop: asyncio.AbstractEventLoop, context: dict[str, Any]
+) -> None:
     error = context.get("exception")
-    if isinstance(error, MemoryError) and "handle" in context:
-        exit_now(_NO_MEMORY)
+    if isinstance(error, MemoryError) and "handle" in context and not is_dispensable(context["handle"]):
+        exit_now(NO_MEMORY)
     if isinstance(error, OSError):
         # Without a free descriptor, asyncio reports each of a hundred attempts per second to accept a connection.
         key = context["message"], str(error)

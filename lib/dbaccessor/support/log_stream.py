@@ -8,13 +8,13 @@ to every other process that shares the descriptor.
 from __future__ import annotations
 
 import collections
-import contextlib
 import io
 import logging
 import os
 import select
 import sys
 import threading
+import time
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -25,21 +25,33 @@ _WRITE_SECONDS: Final = 0.25
 _EXIT_SECONDS: Final = 2.0
 
 
+_stream: LogStream | None = None
+
+
 def start(formatter: logging.Formatter) -> logging.Handler:
     """Replace `sys.stderr` with a `LogStream`, and return a handler that writes to it.
 
-    Call this only in a process of our own. `logging.shutdown` waits briefly for any queued lines.
+    If stdout leads to the same file, as under systemd, it is replaced too. Call this only in a process of our own.
     """
+    global _stream
     handler: logging.Handler
     original = sys.__stderr__
     if original is None or original is not sys.stderr:
         handler = logging.StreamHandler()
     else:
-        stream = LogStream(original.fileno(), lambda count: _describe_dropped(formatter, count))
-        sys.stderr = io.TextIOWrapper(stream, original.encoding, "backslashreplace", write_through=True)
-        handler = _Handler(stream)
+        _stream = LogStream(original.fileno(), lambda count: _describe_dropped(formatter, count))
+        sys.stderr = io.TextIOWrapper(_stream, original.encoding, "backslashreplace", write_through=True)
+        if sys.stdout is not None and sys.stdout is sys.__stdout__ and os.path.sameopenfile(1, 2):
+            sys.stdout = sys.stderr
+        handler = _Handler(_stream, original.encoding)
     handler.setFormatter(formatter)
     return handler
+
+
+def drain() -> None:
+    """Wait briefly until all queued lines have been written. `logging.shutdown` does this too."""
+    if _stream is not None:
+        _stream.drain()
 
 
 class LogStream(io.RawIOBase):
@@ -102,13 +114,15 @@ class LogStream(io.RawIOBase):
         # The lines that were dropped or rejected, and that the log has yet to report.
         lost_lines = 0
         while True:
-            with contextlib.suppress(MemoryError):
+            try:
                 data, dropped_lines = self._take()
                 lost_lines += dropped_lines
                 if lost_lines and self._write_all(self._describe_dropped(lost_lines)):
                     lost_lines = 0
                 if not self._write_all(data):
                     lost_lines += data.count(b"\n")
+            except MemoryError:
+                time.sleep(_WRITE_SECONDS)
 
     def _take(self) -> tuple[bytes, int]:
         """Wait for the next data or, after the last data, for the number of lines that were dropped behind it."""
@@ -144,13 +158,27 @@ class LogStream(io.RawIOBase):
         return bool(poller.poll(timeout_ms))
 
 
-class _Handler(logging.StreamHandler):  # type: ignore[type-arg]
-    def __init__(self, stream: LogStream) -> None:
+class _Handler(logging.Handler):
+    def __init__(self, stream: LogStream, encoding: str) -> None:
         super().__init__()
-        self._log_stream = stream
+        self._stream = stream
+        self._encoding = encoding
+
+    def handle(self, record: logging.LogRecord) -> bool:
+        """Emit without the handler's lock, on which a finalizer that logs on the writer thread could deadlock."""
+        is_wanted = bool(self.filter(record))
+        if is_wanted:
+            self.emit(record)
+        return is_wanted
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            self._stream.write(f"{self.format(record)}\n".encode(self._encoding, "backslashreplace"))
+        except Exception:  # noqa: BLE001
+            self.handleError(record)
 
     def close(self) -> None:
-        self._log_stream.drain()
+        self._stream.drain()
         super().close()
 
 

@@ -25,4 +25,16 @@ CHANGES = (
         "lambda: 'linger'",
         _TESTS + "test_the_program_and_its_member_share_nothing",
     ),
+    Change(
+        "a stalled log reader prevents a failover",
+        "dbaccessor.support.log_stream:start",
+        "lambda formatter: logging.StreamHandler()",
+        "tests/functional/dbaccessor/standalone/test_host_trouble.py::test_failover_succeeds_while_the_log_reader_is_stalled",
+    ),
+    Change(
+        "a member replaces the link to its data, and fills the wrong disk",
+        "dbaccessor.state.store:Store.require_replaceable_data",
+        "lambda self: None",
+        "tests/unit/dbaccessor/state/test_store.py::test_linked_data_directory_is_not_replaced_but_one_in_a_linked_state_directory_is",
+    ),
 )

@@ -56,12 +56,33 @@ assert printed.wait(30)
 
 
 def test_callback_without_memory_exits_only_a_daemon():
-    assert run("fatal_errors.enable()" + LOST_CALLBACK).returncode == 1
+    assert "ran out of memory" in run("fatal_errors.enable()" + LOST_CALLBACK).stderr
     assert run("fatal_errors.exit_within(0.0)" + LOST_CALLBACK).returncode == 0
 
 
-def test_process_that_does_not_stop_in_time_exits():
-    done = run("fatal_errors.enable(); fatal_errors.exit_within(0.01); threading.Event().wait()")
+def test_plugins_callback_without_memory_does_not_exit_controllerd():
+    done = run("""
+from controller.plugins import isolation
+async def main():
+    fatal_errors.watch_loop(loop := asyncio.get_running_loop(), isolation.is_plugin_callback)
+    isolation.Isolation("greedy").call(loop.call_soon, bytearray, 1 << 50)
+    await asyncio.sleep(0)
+fatal_errors.enable()
+isolation.run(main())
+""")
+
+    assert done.returncode == 0
+    assert "MemoryError" in done.stderr
+
+
+def test_process_that_does_not_stop_in_time_exits_although_a_log_handler_is_blocked():
+    done = run("""
+import logging
+(handler := logging.StreamHandler()).acquire()
+fatal_errors.enable()
+fatal_errors.exit_within(0.01)
+threading.Event().wait()
+""")
 
     assert done.returncode == 1
     assert "did not stop in time" in done.stderr

@@ -51,7 +51,7 @@ def read_until(log, text):
     [
         ("log(3000, 100)", 0),
         ("log(3000, 100); logging.shutdown(); os._exit(1)", 1),
-        ("log(30); os.kill(os.getpid(), signal.SIGKILL)", -signal.SIGKILL),
+        ("log_stream._WRITE_SECONDS = 30; log(30); os.kill(os.getpid(), signal.SIGKILL)", -signal.SIGKILL),
         ("os.wait() if os.fork() else (log(30), os._exit(0))", 0),
     ],
     ids=["exit", "immediate exit", "crash", "forked child"],
@@ -84,10 +84,13 @@ def test_each_line_is_written_or_counted_as_dropped(log, fault):
 
 
 def test_process_prints_and_exits_although_the_reader_stays_stalled(log):
-    program = "log_stream._EXIT_SECONDS = 0.1; log(3); print('printed', file=sys.stderr); raise ValueError"
+    program = "log_stream._EXIT_SECONDS = 0.1; log(3); print(1, flush=True); print(2, file=sys.stderr); sys.exit(7)"
+    line = [sys.executable, "-c", PREAMBLE + program]
 
-    with log.stalled(), start(log, program) as process:
-        assert process.wait(30) == 1
+    with log.stalled(), log.path.open("wb") as output:
+        done = subprocess.run(line, env=preloaded.environment(), stdout=output, stderr=output, timeout=30)
+
+    assert done.returncode == 7
 
 
 def test_stderr_that_the_program_has_replaced_is_left_alone(capsys):
