@@ -184,7 +184,7 @@ class ControllerCharm(ops.CharmBase):
         self._reconciler.remove()
 
     def _on_collect_unit_status(self, event: ops.CollectStatusEvent) -> None:
-        for status in self._reconciler.status.unit_statuses:
+        if status := self._reconciler.status.combine():
             event.add_status(status)
 
     def _on_collect_app_status(self, event: ops.CollectStatusEvent) -> None:

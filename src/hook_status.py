@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import logging
 from dataclasses import dataclass
 
@@ -9,8 +10,20 @@ import ops
 
 import paths
 import unit_status
+from control_socket import Status
 
 logger = logging.getLogger(__name__)
+
+# Juju's status names, in the order in which they take precedence.
+_LEVELS = ("blocked", "maintenance", "waiting", "active")
+
+
+class Severity(enum.IntEnum):
+    """How serious the subject of a unit status is. A lower value is more serious."""
+
+    LOST_DATA = enum.auto()
+    STOPS_WRITES = enum.auto()
+    OTHER = enum.auto()
 
 
 class HookStatus:
@@ -22,21 +35,34 @@ class HookStatus:
     """
 
     def __init__(self) -> None:
-        self.unit_statuses: list[ops.StatusBase] = []  # In the order they were added.
+        self._statuses: list[tuple[Severity, ops.StatusBase]] = []  # In the order they were added.
         self.incomplete_view_reason = ""
         self.space_note = ""
         self.data_loss_note: str | None = None
 
-    @property
-    def notes(self) -> str:
-        """The notes for the application's status."""
-        return "; ".join(note for note in (self.data_loss_note, self.incomplete_view_reason, self.space_note) if note)
+    def add(self, status: ops.StatusBase, severity: Severity = Severity.OTHER) -> None:
+        self._statuses.append((severity, unit_status.with_pointer(unit_status.one_line(status))))
 
-    def add(self, status: ops.StatusBase) -> None:
-        self.unit_statuses.append(unit_status.one_line(status))
+    def add_node(self, node: Status | None, status: ops.StatusBase) -> None:
+        """Add the status that describes this node. controllerd has already fitted its message to `juju status`."""
+        severity = Severity.STOPS_WRITES if unit_status.stops_writes(node) else Severity.OTHER
+        self._statuses.append((severity, unit_status.one_line(status)))
 
     def replace(self, status: ops.StatusBase) -> None:
-        self.unit_statuses = [unit_status.one_line(status)]
+        self._statuses.clear()
+        self.add(status)
+
+    def combine(self) -> ops.StatusBase | None:
+        """Return the unit status, or None if this hook sets none.
+
+        It has the highest level of all statuses, and starts with the most serious message. Among equals, the first one
+        wins. If that message has a lower level, the reason for the highest level follows it.
+        """
+        if not self._statuses:
+            return None
+        _, worst = min(self._statuses, key=lambda entry: (entry[0], _LEVELS.index(entry[1].name)))
+        _, highest = min(self._statuses, key=lambda entry: (_LEVELS.index(entry[1].name), entry[0]))
+        return highest if highest is worst else type(highest)(f"{worst.message}; {highest.message}")
 
     def report_disk_errors(self) -> _DiskErrorGuard:
         """Return a context manager that reports a full or failed disk in the status and lets the hook continue.

@@ -18,7 +18,7 @@ import workload
 from controller.unit import hold
 from dbaccessor.status import Cluster
 from hook_facts import Facts
-from hook_status import HookStatus
+from hook_status import HookStatus, Severity
 from removal import early_join
 from tls import certificate_files
 
@@ -129,7 +129,7 @@ def _resolve_app_bag(
         return None
     if facts.controller_id in app.departed:
         message = f"controller {facts.controller_id} has departed permanently: remove this unit and add a new one"
-        status.add(ops.BlockedStatus(message))
+        status.add(ops.BlockedStatus(message), Severity.STOPS_WRITES)
     elif own_bag.address and not (
         facts.controller_id in app.addresses or early_join.provisional_address(facts, app, own_bag.address)
     ):

@@ -24,10 +24,10 @@ import unit_status
 import workload
 from addresses import bind_address
 from applications import client_relation, databases
-from backup import hook_work, s3_relation, schedule
+from backup import hook_work, last_backup, s3_relation, schedule
 from controller.unit import hold
 from hook_facts import Facts
-from hook_status import HookStatus
+from hook_status import HookStatus, Severity
 from jobs import settings_file
 from monitoring import endpoint, relations
 from refresh import rolling_restart
@@ -133,7 +133,10 @@ class Reconciler:
             return None
         if hold.is_held(paths.STATE_DIR):
             return unit_status.stopped_by_operator(self._unit.name)
-        return unit_status.one_line(unit_status.application_status(self._node, self.status.notes, self._staying_units))
+        notes = (self.status.incomplete_view_reason, self.status.space_note)
+        data_loss = self.status.data_loss_note
+        status = unit_status.application_status(self._node, *notes, data_loss=data_loss, units=self._staying_units)
+        return unit_status.one_line(status)
 
     def _keep_voting_until_removed(self, facts: Facts) -> None:
         logger.info("this unit is leaving: not publishing or rendering anything")
@@ -263,15 +266,15 @@ class Reconciler:
 
     def _add_node_status(self, facts: Facts) -> None:
         if storage.is_used() and (old_data_status := old_data.status(facts, self._node)):
-            self.status.add(old_data_status)
+            self.status.add(old_data_status, Severity.LOST_DATA)
         notes = (
-            storage.unused_volume_note(self._charm.model),
-            old_data.note(self._node),
             self._backup_note,
             self._api_note,
+            storage.unused_volume_note(self._charm.model),
             workload.confinement_note(),
+            last_backup.success_note(),
         )
-        self.status.add(unit_status.from_node(self._node, *notes))
+        self.status.add_node(self._node, unit_status.from_node(self._node, *notes, data_loss=old_data.note(self._node)))
         self._has_seen_node = True
         self._staying_units = facts.goal.alive if facts.goal is not None else frozenset()
         today = datetime.datetime.now(datetime.UTC).date()

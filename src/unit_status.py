@@ -1,6 +1,7 @@
 """Converts controllerd's status into a short message for `juju status`. Pure.
 
-A unit is blocked only if an operator must act, and the message then explains what to do.
+A unit is blocked only if an operator must act, and the message then explains what to do. Juju cuts a long message
+short, so the facts are ordered by seriousness: lost data, what stops writes, reduced fault tolerance, and notes.
 """
 
 from __future__ import annotations
@@ -16,16 +17,20 @@ import ops
 from control_socket import Status
 from db_cluster import PreviousCluster
 from dbaccessor.state import free_space
-from dbaccessor.status import GROWING, NOT_HA, PROVIDER_ADVICE, VOTERS, Cluster, Line, without_node_ids
-from dbaccessor.support import advisories, natural_order
+from dbaccessor.status import GROWING, NOT_HA, VOTERS, Cluster, Line, without_node_ids
+from dbaccessor.support import advisories, natural_order, status_line
 from dbaccessor.support.sanitize import plain
 
 _LOSS_NOTE_DURATION = datetime.timedelta(days=7)
 _STATUSES = {"active": ops.ActiveStatus, "waiting": ops.WaitingStatus, "blocked": ops.BlockedStatus}
+_POINTER = "see --format=yaml"  # In that format, `juju status` shows the whole message.
 
 
-def from_node(status: Status | None, *notes: str | None) -> ops.StatusBase:
-    """Return the unit status that corresponds to the node's status. `notes` are appended if the node is healthy."""
+def from_node(status: Status | None, *notes: str | None, data_loss: str | None = None) -> ops.StatusBase:
+    """Return the unit status that corresponds to the node's status.
+
+    If the node is healthy, `data_loss` precedes its message, and `notes` follow it.
+    """
     if status is None:
         return ops.WaitingStatus("controllerd is not responding yet")
     node_status = _to_juju_status(status, status.headline.controller if status.headline is not None else None)
@@ -34,9 +39,23 @@ def from_node(status: Status | None, *notes: str | None) -> ops.StatusBase:
     untested_note = "" if status.dqlite_proven else f"libdqlite {status.dqlite_version} is untested"
     advisory = advisories.for_libdqlite(status.dqlite_version)
     advisory_note = f"{advisory.problem}: see `hactl status`" if advisory else ""
-    return ops.ActiveStatus(
-        "; ".join(text for text in (node_status.message, advisory_note, untested_note, *notes) if text)
-    )
+    message = _append(node_status.message, *notes, untested_note)
+    return ops.ActiveStatus("; ".join(filter(None, (data_loss, advisory_note, message))))
+
+
+def stops_writes(status: Status | None) -> bool:
+    """Return whether the node reports a problem of the cluster that stops writes.
+
+    A node that cannot listen on its address is excluded, because the charm's own status has the remedy for that.
+    """
+    if status is None or status.cluster is None or any(wait.for_ == "listen" for wait in status.waits):
+        return False
+    return status.cluster.stall is not None or (bool(status.cluster.problem) and not status.serves)
+
+
+def with_pointer(status: ops.StatusBase) -> ops.StatusBase:
+    """Return the status. If `juju status` would cut its message short, the message says where to find the rest."""
+    return type(status)(status_line.with_pointer(status.message, _POINTER))
 
 
 def one_line(status: ops.StatusBase) -> ops.StatusBase:
@@ -74,12 +93,14 @@ def stopped_by_operator(unit: str) -> ops.StatusBase:
     return ops.MaintenanceStatus(f"controllerd was stopped on purpose; to start it: juju run {unit} start-service")
 
 
-def application_status(status: Status | None, notes: str = "", units: Collection[str] = ()) -> ops.StatusBase:
+def application_status(
+    status: Status | None, *notes: str, data_loss: str | None = None, units: Collection[str] = ()
+) -> ops.StatusBase:
     """Return the application status: a summary of the cluster, as seen by the leader unit's node.
 
-    `notes` is appended, and explains for example why the leader cannot publish new addresses. An operator needs to act
-    only if a note persists. `units` are the units that should exist, including new ones that controllerd may not know
-    about yet.
+    `data_loss` precedes the summary. `notes` follow it, and explain for example why the leader cannot publish new
+    addresses. An operator needs to act only if a note persists. `units` are the units that should exist, including new
+    ones that controllerd may not know about yet.
     """
     if status is None:
         app_status: ops.StatusBase = ops.WaitingStatus(
@@ -90,7 +111,7 @@ def application_status(status: Status | None, notes: str = "", units: Collection
         cluster = status.cluster
         if cluster is not None and cluster.advice.startswith(NOT_HA) and len(units) >= VOTERS:
             app_status = type(app_status)(app_status.message.replace(cluster.advice, GROWING))
-    return type(app_status)(f"{app_status.message}; {notes}") if notes else app_status
+    return type(app_status)("; ".join(filter(None, (data_loss, _append(app_status.message, *notes)))))
 
 
 def data_loss_note(previous: PreviousCluster | None, status: Status | None, today: datetime.date) -> str | None:
@@ -102,20 +123,23 @@ def data_loss_note(previous: PreviousCluster | None, status: Status | None, toda
     if previous is None or epoch > 1 or today - previous.ended > _LOSS_NOTE_DURATION:
         return None
     return (
-        f"new, empty cluster since {previous.ended}: the data of cluster {previous.uuid[:8]} was removed with its last"
-        " unit; to recover it, deploy a new application with that unit's storage, or restore a backup"
+        f"data lost: new, empty cluster since {previous.ended}; restore a backup, or deploy a new application with the"
+        " old storage"
     )
+
+
+def _append(message: str, *notes: str | None) -> str:
+    """Return the message, followed by the notes. The first note gets a pointer if it doesn't fit."""
+    present = [note for note in notes if note]
+    first = [status_line.with_pointer(note, _POINTER, len(f"{message}; ")) for note in present[:1]]
+    return "; ".join([message, *first, *present[1:]])
 
 
 def _to_juju_status(status: Status, line: Line | None) -> ops.StatusBase:
     """Convert controllerd's status line into a Juju status. Older versions send no line, so use the state instead."""
     if line is None:
         line = Line("active" if status.serves else "waiting", f"controllerd is {status.state}")
-    text = line.text
-    if (cluster := status.cluster) is not None and cluster.advice == PROVIDER_ADVICE:
-        # LXD errors are long, and `juju status` would truncate the remedy.
-        text = text.replace(cluster.problem, f"see `hactl status`: {cluster.problem}", 1)
-    return _STATUSES[line.level](text)
+    return _STATUSES[line.level](line.text)
 
 
 def action_results(status: Status, *, json: bool = True) -> dict[str, str]:

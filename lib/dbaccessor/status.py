@@ -19,6 +19,7 @@ SCHEMA = 1
 NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
 GROWING = f"{NOT_HA}; waiting for the new units to join"
 UNSETTLED = "it has not heard from the leader yet"  # The only `Member.problem` that is not a fault.
+JOB_ADVICE = "see `hactl jobs`"
 PROVIDER_ADVICE = "see `hactl machines`"
 UNPATCHED = (
     "libdqlite is unpatched, so a statement or a full disk can crash a member: see"

@@ -33,7 +33,7 @@ from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
 from dbaccessor.network.tls import grants
 from dbaccessor.support import files
 from hook_facts import Facts
-from hook_status import HookStatus
+from hook_status import HookStatus, Severity
 from tls import certificate_files
 
 logger = logging.getLogger(__name__)
@@ -253,7 +253,8 @@ def _assign_databases(
                     _store_record(decision, stored)
                     _ensure_credential(charm, relation, requester, decision.name, accesses)
                 else:
-                    status.add(ops.BlockedStatus(_explain_wait(decision, requester, stored, charm.app.name)))
+                    severity = Severity.LOST_DATA if isinstance(decision, Missing) else Severity.STOPS_WRITES
+                    status.add(ops.BlockedStatus(_explain_wait(decision, requester, stored, charm.app.name)), severity)
             except (Failure, ops.ModelError) as error:
                 problems[relation] = error
         if requests.requesters:

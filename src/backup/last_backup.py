@@ -46,9 +46,20 @@ def forget() -> None:
     (paths.BACKUPS / _FILE).unlink(missing_ok=True)
 
 
-def note() -> str | None:
-    """Return the note for the unit status, or None if no result is stored."""
+def failure_note() -> str | None:
+    """Return the note for the unit status if the last backup has failed or not finished."""
+    result = _read()
+    return result.note if result is not None and result.problem else None
+
+
+def success_note() -> str | None:
+    """Return the note for the unit status if the last backup has succeeded."""
+    result = _read()
+    return result.note if result is not None and not result.problem else None
+
+
+def _read() -> LastBackup | None:
     try:
-        return msgspec.json.decode((paths.BACKUPS / _FILE).read_bytes(), type=LastBackup).note
+        return msgspec.json.decode((paths.BACKUPS / _FILE).read_bytes(), type=LastBackup)
     except (OSError, msgspec.DecodeError):
         return None

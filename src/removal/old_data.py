@@ -126,11 +126,7 @@ def note(node: Status | None) -> str | None:
     has_old_epoch = any(
         hook_facts.identity(directory).epoch not in (None, epoch) for directory in folder.glob("dqlite-*")
     )
-    return (
-        f"{folder} may contain writes that the cluster lacks: move it elsewhere once you are sure you don't need them"
-        if has_old_epoch
-        else None
-    )
+    return f"check {folder} for lost writes, then move it" if has_old_epoch else None
 
 
 def _read_json(name: str, kind: type[_T]) -> _T:

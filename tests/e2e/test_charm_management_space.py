@@ -167,7 +167,7 @@ def test_only_the_charm_option_sets_the_management_space(run: Run):
     run.says(falls_back, "the fallback stands in every status")
     run.client.wait_settled(180)
     assert workload(run, 1)[0] == "waiting"
-    assert "juju-mgmt-space is backend: network-get failed: ERROR no network config found" in workload(run, 1)[1]
+    assert has_facts(workload(run, 1)[1], "juju-mgmt-space is backend", "network-get failed", "no network config found")
     action = run.client.call("run", unit=UNITS[1], action="get-cluster")[UNITS[1]]
     assert OUTSIDE in action["results"]["address-notes"]
     assert run.ask("spaces")["charm-space"] == "backend"

@@ -28,6 +28,7 @@ class Words(NamedTuple):
 
 CONTROLLER: Final = Words("controller", "ha-controller")
 MEMBER: Final = Words("member", "dbaccessor")
+_FORGET_DROPPED: Final = "once those machines no longer exist: hactl sql --write --yes 'DELETE FROM controller_dropped'"
 
 
 def exit_code(status: Status) -> int:
@@ -56,7 +57,7 @@ def lines(status: Status, now: datetime.datetime, verbose: bool = False, words: 
 
 def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) -> Iterator[Line]:
     yield _headline(status, f"{words.noun} {status.controller_id}")
-    for problem, remedy in _problems(status, now):
+    for problem, remedy in _problems(status, now, words):
         if problem:
             yield Line(f"  {problem}", style="yellow")
         if remedy:
@@ -98,7 +99,7 @@ def _fault_tolerance(cluster: Cluster) -> str:
     return f", not HA: may lose 0 of {voter_count} (losing one stops writes)"
 
 
-def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str]]:
+def _problems(status: Status, now: datetime.datetime, words: Words) -> Iterator[tuple[str, str]]:
     """Yield pairs of a problem and its remedy, the most important first. Either text may be ""."""
     cluster = status.cluster
     conf = status.conf
@@ -129,7 +130,8 @@ def _problems(status: Status, now: datetime.datetime) -> Iterator[tuple[str, str
     if rejoining := ", ".join(i for i in dropped if i in conf.db_bind_addresses):
         yield f"dropped {rejoining}: each rejoins when it starts; do not start one that cannot reach this machine", ""
     if unlisted := ", ".join(i for i in dropped if i not in conf.db_bind_addresses):
-        yield f"dropped {unlisted}: keep their machines off until this message disappears", ""
+        remedy = _FORGET_DROPPED if words == CONTROLLER else ""
+        yield f"dropped {unlisted}: keep their machines off until this message disappears", remedy
     if conf.db_unresolved:
         yield f"no address yet for controller {', '.join(natural_order.sort(conf.db_unresolved))}", ""
     for note in status.address_notes:

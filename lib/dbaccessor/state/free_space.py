@@ -10,7 +10,7 @@ from typing import Final
 
 # Raft creates its log in segments of 8 MiB: the one that it writes, and two more in advance.
 _NEEDED_BYTES = 24 << 20
-REMEDY: Final = "free up space on it, and this member will resume"
+REMEDY: Final = "free up space on it to resume"
 
 
 def full(folder: object) -> str:

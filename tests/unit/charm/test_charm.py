@@ -163,8 +163,8 @@ def test_two_addresses_block_and_status_names_both_and_the_remedy(machine: Machi
     out = machine.run(machine.context.on.config_changed(), state(relation(), "10.0.0.4/24", "10.0.9.4/24"))
 
     assert out.unit_status == ops.BlockedStatus(
-        f"run `juju bind {APP} db-cluster=<space>` to choose between several local-cloud addresses:"
-        " 10.0.0.4 (eth0, 10.0.0.0/24); 10.0.9.4 (eth1, 10.0.9.0/24)"
+        f"run `juju bind {APP} db-cluster=<space>` to choose between several local-cloud addresses"
+        " (see --format=yaml): 10.0.0.4 (eth0, 10.0.0.0/24); 10.0.9.4 (eth1, 10.0.9.0/24)"
     )
     assert own_bag(out).address == ""
     assert app_bag(out).unresolved == ("0",)

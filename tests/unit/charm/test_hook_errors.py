@@ -21,9 +21,7 @@ from message_facts import has_facts
 from removal import handover
 from tls import certificate_secret, certificates
 
-FULL = (
-    "the disk that holds {} is full: it needs 24 MiB and free inodes; free up space on it, and this member will resume"
-)
+FULL = "the disk that holds {} is full: it needs 24 MiB and free inodes; free up space on it to resume"
 
 
 @pytest.fixture
@@ -51,7 +49,8 @@ def test_full_disk_blocks_the_unit_until_a_later_hook(
         broken_disk(now, errno.ENOSPC, machine.state_dir)
         out = machine.run(machine.context.on.config_changed(), given)
 
-        assert out.unit_status == ops.BlockedStatus(FULL.format(machine.state_dir))
+        assert out.unit_status.name == "blocked"
+        assert has_facts(out.unit_status.message, machine.state_dir, "is full", "24 MiB", "free up space")
         assert not machine.conf.exists()
         assert own_bag(out).address == "10.0.0.4", "the work that needs no disk must be done"
         assert app_bag(out).addresses == {"0": "10.0.0.4", "1": "10.0.0.5"}
@@ -185,8 +184,7 @@ def test_unwritable_secret_blocks_without_failing_the_hook(machine: Machine):
     out = machine.run(machine.context.on.config_changed(), given)
 
     assert out.unit_status.name == "blocked"
-    assert out.unit_status.message.startswith("secret certificate-authority: ")
-    assert "juju secrets" in out.unit_status.message
+    assert has_facts(out.unit_status.message, "secret certificate-authority", "juju secrets")
     assert machine.conf.exists(), "everything else is done"
 
 

@@ -139,7 +139,7 @@ def test_data_of_another_cluster_is_put_aside_and_not_shown(new: Machine):
 @pytest.mark.parametrize(
     ("state_of_node", "names", "wanted", "local_id"),
     [
-        ("member", {"0": "data/90"}, "may be outdated: juju add-unit control --attach-storage data/90;", "1"),
+        ("member", {"0": "data/90"}, "may be outdated: juju add-unit control --attach-storage data/90 (", "1"),
         (
             "member",
             {},

@@ -1,7 +1,5 @@
 """The status lines and action results that the operator reads."""
 
-from unittest.mock import Mock
-
 import msgspec
 import ops
 import pytest
@@ -9,7 +7,7 @@ import pytest
 import unit_status
 from control_socket import Status
 from dbaccessor.epoch import Epoch
-from dbaccessor.status import PROVIDER_ADVICE, Cluster, Conf, Headline, Line, Member
+from dbaccessor.status import Cluster, Conf, Headline, Line, Member
 from message_facts import has_facts
 
 MEMBERS = tuple(Member(controller_id=str(n), role="voter", leader=not n, answers=True) for n in range(3))
@@ -51,7 +49,7 @@ def test_of_node_warns_of_a_libdqlite_that_corrupts_data():
     shown = unit_status.from_node(replaced(said(LEADER), dqlite_version="1.18.0"))
 
     assert isinstance(shown, ops.ActiveStatus)
-    assert has_facts(shown.message, LEADER.text, "can corrupt stored data", "hactl status")
+    assert has_facts(shown.message, "can corrupt stored data", "hactl status", LEADER.text)
 
 
 @pytest.mark.parametrize(
@@ -86,14 +84,6 @@ def test_action_results_without_a_cluster_give_the_reason():
     results = unit_status.action_results(Status(state="waiting", reason="no address yet"))
 
     assert (results["health"], results["members"], results["reason"]) == ("down", "0", "no address yet")
-
-
-def test_an_lxd_error_points_to_hactl_status_before_juju_truncates_it():
-    problem = "controller 0: LXD's project machines has no image noble"
-    line = Line("active", f"degraded: {problem}")
-    status = Mock(cluster=Cluster(problem=problem, advice=PROVIDER_ADVICE), headline=Headline(line, line))
-
-    assert unit_status.application_status(status).message == f"degraded: see `hactl status`: {problem}"
 
 
 @pytest.mark.parametrize("count", [2, 3])

@@ -26,7 +26,18 @@ from dbaccessor.member.waits import StatusRecord, stamp
 from dbaccessor.network.dial import AddressBook, Dialer
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Identity, Known, controller_of
-from dbaccessor.status import NOT_HA, PROVIDER_ADVICE, Cluster, Conf, Health, Status, Wait, Workers, without_node_ids
+from dbaccessor.status import (
+    JOB_ADVICE,
+    NOT_HA,
+    PROVIDER_ADVICE,
+    Cluster,
+    Conf,
+    Health,
+    Status,
+    Wait,
+    Workers,
+    without_node_ids,
+)
 from dbaccessor.status import Member as ShownMember
 from dbaccessor.support import natural_order
 from dbaccessor.support.text import host_port
@@ -146,7 +157,7 @@ def _assess_health(
         return "degraded", "", f"roles are still changing: {pending_change or off_target}"
     for member in members:
         if problem := view.running[member.dqlite_id].workers.job_problem or "":
-            return "degraded", problem, "see `hactl jobs`"
+            return "degraded", problem, JOB_ADVICE
         if problem := view.running[member.dqlite_id].workers.provider_problem or "":
             return "degraded", f"{name(member)}: {problem}", PROVIDER_ADVICE
     if join_advice := remedies.unjoined_members(conf, {controller_of(m.name) for m in members}):

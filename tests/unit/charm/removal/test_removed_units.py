@@ -110,8 +110,7 @@ def test_app_status_notes_that_the_cluster_began_empty(machine: Machine, days: i
     with machine.controllerd:
         out = machine.run(machine.context.on.update_status(), state(relation(app, OWN), "10.0.0.4/24"))
 
-    note = f"new, empty cluster since {ended}: the data of cluster 1a2b3c4d was removed with its last unit"
-    assert (note in out.app_status.message) == is_shown
+    assert out.app_status.message.startswith(f"data lost: new, empty cluster since {ended}") == is_shown
 
 
 # One unit after the other.

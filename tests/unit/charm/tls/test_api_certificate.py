@@ -170,7 +170,7 @@ def test_a_refusal_and_an_unusable_certificate_are_reported(story: Story):
         ),
         ({"certificates": "x"}, "the data published by company cannot be read"),
     ):
-        assert f"the API is using its own certificate: {reason}" in story.publish(**bag)
+        assert has_facts(story.publish(**bag), "the API is using its own certificate", *reason.split(": "))
         assert story.served() is None
 
 
@@ -180,7 +180,7 @@ def test_a_refusal_in_the_status_is_one_line_and_leaves_room_for_the_remedy(stor
 
     message = story.publish(request_errors=[{"csr": story.request, "error": {"message": words}}])
 
-    assert r"company refused to issue a certificate: no\nroom\x1b[2Kxxx" in message
+    assert has_facts(message, "company refused to issue a certificate", r"no\nroom\x1b[")
     assert message.endswith("xxx…; see `juju status company`")
     assert (message.isprintable(), len(message) < 700) == (True, True)
 

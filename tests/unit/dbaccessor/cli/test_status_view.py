@@ -289,6 +289,16 @@ def test_members_show_unit_zone_version_and_lag_as_far_as_they_are_known():
     assert ["1", "-", "voter", "10.6.6.11:17666", "-", "-", "-", "restarting"] in lines
 
 
+@pytest.mark.parametrize("words", [status_view.CONTROLLER, status_view.MEMBER])
+def test_only_hactl_says_how_to_clear_the_dropped_members(words: status_view.Words):
+    status = typed(document(cluster=cluster(dropped=["18"])))
+
+    shown = " ".join(line.plain for line in status_view.lines(status, NOW, words=words))
+
+    has_remedy = has_facts(shown, "dropped 18", "no longer exist", "hactl sql", "controller_dropped")
+    assert has_remedy == (words == status_view.CONTROLLER)
+
+
 def test_dropped_member_that_is_still_listed_may_be_started():
     conf = document()["conf"] | {"db-bind-addresses": {"0": "db0", "1": "db1"}}
 

@@ -13,7 +13,7 @@ from message_facts import has_facts
 from samples import situations
 from samples.statuses import typed
 
-REVIVE = "revive controller 2, or remove the units that are permanently lost"
+REVIVE = "revive controller 2, or remove permanently lost units"
 UNANSWERED = "controller 2 does not answer"
 
 
@@ -60,13 +60,13 @@ def lines(state: str = "serving", **changes: Any) -> Headline:
         ),
         (
             {"cluster": degraded()},
-            f"voter, 2/3 nodes; {UNANSWERED}",
-            f"3 voters; not HA; degraded: {UNANSWERED}; {REVIVE}",
+            f"voter, 2/3 nodes; {UNANSWERED}; {REVIVE}",
+            f"not HA; degraded: {UNANSWERED}; {REVIVE}; 3 voters",
         ),
         (
             {"cluster": cluster(dropped=("2", "3"))},
             "voter, 3/3 nodes",
-            "3 voters; may lose 1; dropped 2, 3: keep their machines off",
+            "3 voters; may lose 1; dropped 2, 3: keep their machines off; see `hactl status`",
         ),
         ({"waits": (EPOCH,)}, "voter, 3/3 nodes; epoch 2 was started elsewhere", "3 voters; may lose 1"),
     ],
@@ -99,7 +99,7 @@ def test_cluster_line_says_degraded_only_for_a_fault(problem: str, is_fault: boo
     text = lines(cluster=cluster(health="degraded", members=members, advice="the advice")).cluster.text
 
     assert ("degraded" in text) == is_fault
-    assert text.endswith("the advice")
+    assert "the advice" in text
 
 
 def test_both_lines_report_reduced_fault_tolerance_during_a_replacement():

@@ -28,10 +28,15 @@ OF_OTHERS = re.compile(r"hactl|DbAccessor\.|ownconf\.|found=|force=|juju (run|st
 ELSEWHERE = {
     ("member/commands.py", "the cluster has no leader: see `hactl status`"): "only hactl asks for a switchover",
     ("member/reporting/status_document.py", "see `hactl engine` there"): "only controllerd has workers",
-    ("member/reporting/status_document.py", "see `hactl jobs`"): "only controllerd has jobs",
+    ("status.py", "see `hactl jobs`"): "only controllerd has jobs",
     ("status.py", "see `hactl machines`"): "only controllerd has machines",
     ("member/policy/headline.py", "see `hactl engine`"): "only controllerd has workers",
+    ("member/policy/headline.py", "see `hactl status`"): "only the charm shows the headline",
     ("cli/status_view.py", "see `hactl engine`"): "only controllerd has workers",
+    (
+        "cli/status_view.py",
+        "once those machines no longer exist: hactl sql --write --yes 'DELETE FROM controller_dropped'",
+    ): "only hactl shows it",
     (
         "member/policy/reasons.py",
         "wait for the charm to write it (see juju status); without a charm, call ownconf.write",

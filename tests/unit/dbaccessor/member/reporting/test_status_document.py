@@ -127,7 +127,7 @@ def told(answering: set[int], leader: str = "", state: str = "member", **more: A
     return section.health, section.problem, section.advice
 
 
-REVIVE = "revive controller {}, or remove the units that are permanently lost"
+REVIVE = "revive controller {}, or remove permanently lost units"
 STOP = {"for": "listen", "reason": "another process listens there", "remedy": "stop the other process"}
 
 STARTING = {"for": "leader", "reason": "no quorum until controller 3 has started", "remedy": ""}

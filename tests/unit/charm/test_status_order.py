@@ -1,0 +1,237 @@
+"""Whatever else is wrong, the part of a status that `juju status` shows has the most serious fact and its remedy.
+
+Each test runs a hook on the leader unit with one state of the cluster, and with none, one, most or all of the
+other conditions.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import enum
+import json
+from typing import Any
+
+import pytest
+from ops import testing
+
+from backup import last_backup
+from db_cluster import PreviousCluster
+from dbaccessor.member.policy import remedies, stall_messages
+from dbaccessor.status import PROVIDER_ADVICE, Stall
+from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, relation, state
+from message_facts import has_facts
+from samples import situations
+
+UNITS = {str(n): f"ha-controller/{10 + n}" for n in range(7)}
+CONF = situations.conf(units=UNITS)
+
+
+class Rank(enum.IntEnum):
+    LOST_DATA = enum.auto()
+    STOPS_WRITES = enum.auto()
+    BLOCKS_THE_UNIT = enum.auto()
+    MEMBER_FAULT = enum.auto()
+    WILL_STOP_WRITES = enum.auto()
+    WORKLOAD_FAULT = enum.auto()
+    NOT_HA = enum.auto()
+    PRECAUTION = enum.auto()
+    ZONES = enum.auto()
+    WARNING = enum.auto()
+    NOTE = enum.auto()
+
+
+@dataclasses.dataclass(frozen=True)
+class Condition:
+    """A problem or note. `unit` and `app` are the fact and remedy that each status must show if nothing is worse."""
+
+    rank: Rank
+    unit: tuple[str, ...] = ()
+    app: tuple[str, ...] = ()
+    cluster: dict[str, Any] = dataclasses.field(default_factory=dict)
+    document: dict[str, Any] = dataclasses.field(default_factory=dict)
+    levels: tuple[str, str] = ("active", "active")
+
+
+def members(*roles: str, silent: str = "", problem: str = "") -> list[dict[str, Any]]:
+    """Return members with these roles. The first is the local one, and the last has the `problem`."""
+    listed = [
+        {"controller-id": i, "unit": unit, "role": role, "here": i == "0", "answers": i not in silent}
+        for (i, unit), role in zip(UNITS.items(), roles, strict=False)
+    ]
+    listed[-1]["problem"] = problem
+    return listed
+
+
+def degraded(problem: str, advice: str, may_lose: int = 0, **more: Any) -> dict[str, Any]:
+    return {"health": "degraded", "ha": may_lose > 0, "may-lose": may_lose, "problem": problem, "advice": advice} | more
+
+
+def no_quorum(silent: str) -> dict[str, Any]:
+    verdict = remedies.no_quorum(CONF, list(silent), UNITS)
+    return degraded(*verdict, health="no-quorum", leader=None, members=members(*SEVEN, silent=silent))
+
+
+def both(rank: Rank, *facts: str, **more: Any) -> Condition:
+    return Condition(rank, facts, facts, **more)
+
+
+THREE = ("voter",) * 3
+SEVEN = (*THREE, "stand-by", "stand-by", "spare", "spare")
+BLOCKED = ("blocked", "blocked")
+STALL = degraded(
+    stall_messages.problem(Stall(1900, 1, 120 << 20)),
+    stall_messages.remedy(UNITS["1"], can_stop_leader=True),
+    may_lose=1,
+    stall={"seconds": 1900},
+)
+FULL_DISK = "the disk that holds /var/lib/ha-controller is full: it needs 24 MiB and free inodes"
+LXD_ERROR = f"{UNITS['1']}: cannot start machine 12: LXD's project machines has no image with the alias ubuntu/24.04"
+RIVAL = {
+    "for": "epoch",
+    "reason": f"{UNITS['1']} and this one are in rival epochs 2/9f1c2a7b and 2/77e0b3d4",
+    "remedy": "choose which data to keep with hactl recover",
+}
+
+CLUSTER_STATES = {
+    "healthy": Condition(Rank.NOTE, ("3/3 nodes",), ("3 voters", "may lose 1")),
+    "split": both(
+        Rank.STOPS_WRITES,
+        "rival epochs",
+        "hactl",
+        cluster=degraded(*remedies.split(CONF, ["1"])),
+        document={"state": "waiting", "waits": [RIVAL | {"since": ""}]},
+        levels=("waiting", "waiting"),
+    ),
+    "two down": both(
+        Rank.STOPS_WRITES, "no quorum", UNITS["2"], "revive", "lost units", cluster=no_quorum("12"), levels=BLOCKED
+    ),
+    "six down": both(Rank.STOPS_WRITES, "no quorum", "hactl status", cluster=no_quorum("123456"), levels=BLOCKED),
+    "stall": both(Rank.STOPS_WRITES, "stalled", "check the network", UNITS["1"], cluster=STALL),
+    "one of three down": both(
+        Rank.MEMBER_FAULT,
+        f"{UNITS['2']} is not responding",
+        "revive",
+        "lost units",
+        cluster=degraded(*remedies.not_responding(CONF, ["2"]), members=members(*THREE, silent="2")),
+    ),
+    "three of seven down": both(
+        Rank.MEMBER_FAULT,
+        UNITS["6"],
+        "not responding",
+        "hactl status",
+        cluster=degraded(*remedies.not_responding(CONF, list("456")), 1, members=members(*SEVEN, silent="456")),
+    ),
+    "one stopped": both(
+        Rank.MEMBER_FAULT,
+        "stopped on purpose",
+        f"juju run {UNITS['2']} start-service",
+        cluster=degraded(*remedies.not_responding(CONF, ["2"], {"2": "hold"}), members=members(*THREE, silent="2")),
+    ),
+    "a full disk elsewhere": Condition(
+        Rank.MEMBER_FAULT,
+        app=("not HA", UNITS["2"], "is full", "24 MiB"),
+        cluster=degraded("", f"{UNITS['2']}: {FULL_DISK}", members=members(*THREE, problem=FULL_DISK)),
+    ),
+    "failed job": both(
+        Rank.WORKLOAD_FAULT,
+        "job nightly-report failed",
+        "hactl jobs",
+        cluster=degraded("job nightly-report failed", "see `hactl jobs`", 1),
+    ),
+    "LXD error": both(
+        Rank.WORKLOAD_FAULT, "cannot start machine", "hactl", cluster=degraded(LXD_ERROR, PROVIDER_ADVICE, 1)
+    ),
+    "one member": Condition(
+        Rank.NOT_HA,
+        app=("not HA", "add units until there are three"),
+        cluster={"ha": False, "may-lose": 0, "advice": remedies.too_few_members(None), "members": members("voter")},
+    ),
+    "one zone": Condition(
+        Rank.ZONES,
+        app=("losing zone eu-central-1a", "use three zones"),
+        cluster={"advice": remedies.critical_domains(CONF, ["eu-central-1a"]), "members": members(*SEVEN)},
+    ),
+}
+NEARLY_FULL = {"name": "app-inventory", "size-bytes": 900 << 20, "limit-bytes": 1024 << 20}
+OTHER_CONDITIONS = {
+    "lost cluster": Condition(Rank.LOST_DATA, app=("empty cluster", "restore a backup", "storage")),
+    "data put aside": Condition(Rank.LOST_DATA, unit=("/var/lib/ha-controller/aside", "writes", "move it")),
+    "invalid option": Condition(Rank.BLOCKS_THE_UNIT, unit=("application-database-mib", "5120")),
+    "nearly full": Condition(
+        Rank.WILL_STOP_WRITES,
+        app=("app-inventory", "full", "raise application-database-mib"),
+        document={"nearly-full": [NEARLY_FULL]},
+    ),
+    "dropped": Condition(
+        Rank.PRECAUTION, app=("dropped 18, 19", "machines off", "hactl status"), cluster={"dropped": ["18", "19"]}
+    ),
+    "failed backup": Condition(Rank.WARNING, unit=("backup failed", "No space left")),
+    "last backup": Condition(Rank.NOTE, unit=("last backup", "UTC")),
+    "pending unit": Condition(Rank.NOTE),
+}
+LESSER_CONDITIONS = tuple(name for name, condition in OTHER_CONDITIONS.items() if condition.rank > Rank.BLOCKS_THE_UNIT)
+COMBINATIONS = [(), *((name,) for name in OTHER_CONDITIONS), LESSER_CONDITIONS, tuple(OTHER_CONDITIONS)]
+
+
+def run_hook(machine: Machine, cluster_state: Condition, names: tuple[str, ...]) -> testing.State:
+    machine.controllerd.serve(members=3)
+    document: dict[str, Any] = machine.controllerd.status
+    for condition in (cluster_state, *(OTHER_CONDITIONS[name] for name in names)):
+        document |= condition.document
+        document["cluster"] |= condition.cluster
+    if "data put aside" in names:
+        directory = machine.state_dir / "aside" / "dqlite-20260101T000000Z-superseded"
+        directory.mkdir(parents=True)
+        (directory / "identity.json").write_text(json.dumps({"epoch": {"number": 1, "tag": "00"}}))
+    if "failed backup" in names:
+        last_backup.remember("No space left on device")
+    elif "last backup" in names:
+        last_backup.remember()
+    if "pending unit" in names:
+        machine.units(0, 21)
+    today = datetime.datetime.now(datetime.UTC).date()
+    app = dataclasses.replace(FOUNDED, previous=PreviousCluster("1a2b3c4d", today) if "lost cluster" in names else None)
+    config = {"application-database-mib": 0} if "invalid option" in names else {}
+    given = dataclasses.replace(state(relation(app, OWN), "10.0.0.4/24", config=config), secrets={SECRET})
+    with machine.controllerd:
+        return machine.run(machine.context.on.update_status(), given)
+
+
+def visible(machine: Machine, message: str) -> str:
+    """Return the message as `juju status` shows it on a real machine."""
+    message = message.replace(str(machine.state_dir), "/var/lib/ha-controller")
+    return message if len(message) <= 120 else f"{message[:117]}..."
+
+
+@pytest.mark.parametrize("names", COMBINATIONS, ids=lambda names: ", ".join(names) or "nothing else")
+@pytest.mark.parametrize("cluster_state", CLUSTER_STATES.values(), ids=CLUSTER_STATES)
+def test_most_serious_fact_and_its_remedy_are_visible(
+    machine: Machine, cluster_state: Condition, names: tuple[str, ...]
+):
+    out = run_hook(machine, cluster_state, names)
+
+    unit_level, app_level = cluster_state.levels
+    unit_level = "blocked" if "invalid option" in names else unit_level
+    assert (out.unit_status.name, out.app_status.name) == (unit_level, app_level)
+    # Notes belong to the status of an active node, which a blocked unit shows only during a stall.
+    has_notes = unit_level == "active" or "stall" in cluster_state.cluster
+    others = [OTHER_CONDITIONS[name] for name in names if name != "data put aside" or has_notes]
+    conditions = sorted([*others, cluster_state], key=lambda condition: condition.rank)
+    for status, facts in (
+        (out.unit_status, next((condition.unit for condition in conditions if condition.unit), ("nodes",))),
+        (out.app_status, next(condition.app for condition in conditions if condition.app)),
+    ):
+        assert has_facts(visible(machine, status.message), *facts)
+
+
+def test_data_put_aside_does_not_hide_the_last_backup(machine: Machine):
+    out = run_hook(machine, CLUSTER_STATES["healthy"], ("data put aside", "last backup"))
+
+    assert has_facts(visible(machine, out.unit_status.message), "aside", "3/3 nodes", "last backup", "UTC")
+
+
+def test_unit_that_is_blocked_during_an_outage_also_says_why(machine: Machine):
+    out = run_hook(machine, CLUSTER_STATES["split"], ("invalid option",))
+
+    assert has_facts(out.unit_status.message, "rival epochs", "application-database-mib")
