@@ -125,6 +125,8 @@ class DatabaseActions(ops.Object):
                 raise Failure(
                     f"{error}. No other database was changed. If list-databases shows {name}, drop it"
                 ) from error
+            if receiver is not None and receiver.known_as != restored.known_as:
+                receiver = None  # The database had another owner at the time of the backup.
             application = "APPLICATION" if receiver is None else receiver.owner.partition("@")[0]
             hand_over = f"hand-over-database database={name} application={application}"
             request = (receiver or restored).request
@@ -200,11 +202,15 @@ class DatabaseActions(ops.Object):
         return [record for record in databases.read_missing(self._charm, db_records) if record.name not in present]
 
     def _find_receiver(self, database: str) -> Record | None:
-        """Return the record of the related application that owns, or is missing, this database or its successor."""
+        """Return the record of the related application that owns, or is missing, this database or its successor.
+
+        Return None if the name is both in use and missing, because the backup may have either owner's data.
+        """
         db_records = records.read()
-        record = last_successor(
-            {entry.name: entry for entry in (*db_records, *self._find_absent(db_records))}, database
-        )
+        missing = databases.read_missing(self._charm, db_records)
+        if database in _names(db_records) & _names(missing):
+            return None
+        record = last_successor({entry.name: entry for entry in (*db_records, *missing)}, database)
         related = {relation.app.name for relation in self.model.relations[client_relation.ENDPOINT]}
         return record if record is not None and record.owner.partition("@")[0] in related else None
 
@@ -227,6 +233,10 @@ class DatabaseActions(ops.Object):
                 users.add(requester.name)
         if users:
             raise Failure(f"{name} is in use by {', '.join(sorted(users))}: remove that relation first")
+
+
+def _names(db_records: Sequence[Record]) -> set[str]:
+    return {record.name for record in db_records if record.state != "dropped"}
 
 
 def _find_record(db_records: Sequence[Record], name: str) -> Record:

@@ -16,12 +16,13 @@ from message_facts import has_facts
 
 
 def asking(name, **fields):
-    data = {"database": fields.pop("database", name), "charm": "webshop"}
+    data = {"database": fields.pop("database", name), "charm": fields.pop("charm", "webshop")}
     return testing.Relation("controller", remote_app_name=name, remote_app_data=data, **fields)
 
 
 SHOP = asking("shop")
 STORE = asking("store")
+BLOG = asking("blog", charm="blog")
 
 
 class Model:
@@ -224,6 +225,30 @@ def test_the_next_command_of_a_restore_names_application_and_request(model, tmp_
     restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database=database)
 
     assert restored["next"].endswith(" application=shop request=reports")
+
+
+def give_the_blogs_database_to_the_shop(model):
+    """Hand app-blog over, and return its records from before and after."""
+    model.relate(BLOG)
+    before = model.records["app-blog"]
+    model.relate(without=[BLOG])
+    model.run("hand-over-database", application="shop", database="app-blog")
+    return before, model.records["app-blog"]
+
+
+@pytest.mark.parametrize("current_owner", ["blog", "shop"])
+def test_the_next_command_never_gives_a_copy_to_another_application(model, monkeypatch, tmp_path, current_owner):
+    (tmp_path / "backup.tar").touch()
+    of_blog, of_shop = give_the_blogs_database_to_the_shop(model)
+    in_backup = of_blog
+    if current_owner == "blog":  # A full restore has undone the handover.
+        model.records["app-blog"], in_backup = of_blog, of_shop
+        model.relate(asking("blog", charm="blog"), STORE, without=[SHOP])
+    monkeypatch.setattr(records, "restore", lambda _file, _database, name, _confirm: in_backup.copied(name, "then"))
+
+    restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database="app-blog")
+
+    assert restored["next"].endswith(" application=APPLICATION")
 
 
 def test_the_next_command_without_a_receiver_fits_any_application(model, tmp_path):
