@@ -125,7 +125,7 @@ class DatabaseActions(ops.Object):
                 raise Failure(
                     f"{error}. No other database was changed. If list-databases shows {name}, drop it"
                 ) from error
-            if receiver is not None and receiver.known_as != restored.known_as:
+            if receiver is not None and restored.known_as not in ("", receiver.known_as):
                 receiver = None  # The database had another owner at the time of the backup.
             application = "APPLICATION" if receiver is None else receiver.owner.partition("@")[0]
             hand_over = f"hand-over-database database={name} application={application}"
