@@ -198,7 +198,8 @@ restore-database:
 drop-database:
   description: |
     Permanently delete an application's database and free its memory on all units. The action is refused if a relation
-    is using the database. If it is interrupted, run it again. Run it on the leader unit (controller/leader).
+    is using the database. If it is interrupted, run it again. Run it on the leader unit (controller/leader). If an
+    existing and a missing database have the same name, the action only forgets the missing one.
   params:
     database:
       type: string

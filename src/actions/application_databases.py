@@ -55,23 +55,14 @@ class DatabaseActions(ops.Object):
             sizes = records.sizes()
             limit = databases.limit_mib(hook_facts.checked_options(self._charm).application_mib) << 20
             db_records = records.read()
-            absent = self._find_absent(db_records)
             rows = [
-                Listed(
-                    name=record.name,
-                    state="missing" if record in absent else record.state,
-                    owner=record.owner,
-                    application=record.application,
-                    request=record.request,
-                    requests=record.requests,
-                    size=sizes.get(record.name, 0),
-                    limit=limit,
-                    in_use=record.name in users,
-                    used_by=users.get(record.name, []),
-                    note=record.note,
-                )
-                for record in (*db_records, *absent)
+                _build_row(record, record.state, sizes.get(record.name, 0), limit, users.get(record.name, []))
+                for record in db_records
                 if record.state != "dropped"
+            ]
+            rows += [
+                _build_row(record, "missing", 0, limit, [])
+                for record in databases.read_missing(self._charm, db_records)
             ]
             event.set_results(results.listing("databases", rows, _format_row))
 
@@ -86,7 +77,7 @@ class DatabaseActions(ops.Object):
             if params.database == databases.NEW:
                 name = ownership.new_name(requester, {record.name for record in (*db_records, *missing)})
                 target = records.create(requester.record(name))
-            elif any(record.name == params.database for record in self._find_absent(db_records)):
+            elif params.database in _names(missing) - _names(db_records):
                 raise Failure(
                     f"{params.database} is missing: restore it with restore-database and hand over the copy,"
                     f" or pass database={databases.NEW} for an empty database"
@@ -152,20 +143,40 @@ class DatabaseActions(ops.Object):
         with results.fail_on_error(event):
             self._require_leadership("drop-database")
             db_records = records.read()
-            absent = self._find_absent(db_records)
-            record = _find_record([*db_records, *absent], params.database)
-            self._require_unused(record.name, db_records)
-            if params.confirm != record.name:
-                raise Failure(f"this deletes all data in {record.name}: to proceed, add confirm={record.name}")
-            self._require_one_version()
-            owner_records = ownership.remember(databases.read_missing(self._charm, db_records), db_records)
-            remembered.write(self._charm, [entry for entry in owner_records if entry.name != record.name])
-            if record not in absent:
-                records.drop(record)
-            elif missing_record := next((entry for entry in records.read_missing() if entry.name == record.name), None):
-                records.drop(missing_record)
+            missing = databases.read_missing(self._charm, db_records)
+            if params.database in _names(db_records) & _names(missing):
+                outcome = self._forget_missing(params, db_records, missing)
+            else:
+                outcome = self._delete(params, db_records, missing)
             self._reconcile(event)  # An application may have been blocked by this database.
-            event.set_results({"done": f"{record.name} was deleted. Existing backups still contain it"})
+            event.set_results({"done": outcome})
+
+    def _forget_missing(
+        self, params: parameters.DropDatabase, db_records: Sequence[Record], missing: Sequence[Record]
+    ) -> str:
+        """Forget a missing database, and keep the existing one of the same name. Return the outcome."""
+        name = params.database
+        subject = f"the missing {name} of {_find_record(missing, name).owner}"
+        if params.confirm != name:
+            raise Failure(f"this forgets {subject}, and keeps the existing {name}: to proceed, add confirm={name}")
+        still_missing = [record for record in missing if record.name != name]
+        remembered.write(self._charm, ownership.remember(still_missing, db_records))
+        return f"{subject} was forgotten. The existing {name} was kept, and another drop-database would delete it"
+
+    def _delete(self, params: parameters.DropDatabase, db_records: Sequence[Record], missing: Sequence[Record]) -> str:
+        """Delete an existing database, or the record of a missing one. Return the outcome."""
+        record = _find_record([*db_records, *missing], params.database)
+        self._require_unused(record.name, db_records)
+        if params.confirm != record.name:
+            raise Failure(f"this deletes all data in {record.name}: to proceed, add confirm={record.name}")
+        self._require_one_version()
+        owner_records = ownership.remember(missing, db_records)
+        remembered.write(self._charm, [entry for entry in owner_records if entry.name != record.name])
+        if record not in missing:
+            records.drop(record)
+        elif missing_record := next((entry for entry in records.read_missing() if entry.name == record.name), None):
+            records.drop(missing_record)
+        return f"{record.name} was deleted. Existing backups still contain it"
 
     def _require_leadership(self, action: str) -> None:
         """Raise Failure unless this is the leader unit.
@@ -195,11 +206,6 @@ class DatabaseActions(ops.Object):
         return databases.read_requests(
             self.model, client_relation.existing_relations(self._charm), databases.read_accesses(self._charm)
         )
-
-    def _find_absent(self, db_records: Sequence[Record]) -> list[Record]:
-        """Return the missing databases, except those whose name now belongs to another owner or request."""
-        present = {record.name for record in db_records if record.state != "dropped"}
-        return [record for record in databases.read_missing(self._charm, db_records) if record.name not in present]
 
     def _find_receiver(self, database: str) -> Record | None:
         """Return the record of the related application that owns, or is missing, this database or its successor.
@@ -270,6 +276,22 @@ def _choose_requester(requesters: Sequence[Requester], params: parameters.HandOv
         choices = " or ".join(sorted({f"request={requester.request}" for requester in by_name}))
         raise Failure(f"specify which database of {params.application} you mean: {choices}")
     return min(by_request, key=lambda requester: requester.relation)
+
+
+def _build_row(record: Record, state: State | Literal["missing"], size: int, limit: int, users: list[str]) -> Listed:
+    return Listed(
+        name=record.name,
+        state=state,
+        owner=record.owner,
+        application=record.application,
+        request=record.request,
+        requests=record.requests,
+        size=size,
+        limit=limit,
+        in_use=bool(users),
+        used_by=users,
+        note=record.note,
+    )
 
 
 def _format_row(row: Listed) -> str:

@@ -11,6 +11,12 @@ _PROXY = "dbaccessor.member.proxy."
 
 CHANGES = (
     Change(
+        "forgetting a missing database deletes another owner's database of the same name",
+        "actions.application_databases:DatabaseActions._forget_missing",
+        "lambda self, *given: self._delete(*given)",
+        _ACTIONS + "test_a_missing_database_whose_name_has_another_owner_is_listed_and_forgotten",
+    ),
+    Change(
         "an application may use every purpose",
         _PROXY + "applications:PURPOSES",
         "tuple(handshake.PURPOSES)",

@@ -251,6 +251,27 @@ def test_the_next_command_never_gives_a_copy_to_another_application(model, monke
     assert restored["next"].endswith(" application=APPLICATION")
 
 
+@pytest.mark.parametrize("is_blog_related", [True, False])
+def test_a_missing_database_whose_name_has_another_owner_is_listed_and_forgotten(model, is_blog_related):
+    of_blog, _ = give_the_blogs_database_to_the_shop(model)
+    model.records.clear()
+    model.records["app-blog"] = of_blog
+    model.relate(STORE, *([asking("blog", charm="blog")] if is_blog_related else []), without=[SHOP])
+    assert model.told(STORE) is None
+    rows = json.loads(model.run("list-databases")["json"])
+    assert [(row["owner"], row["state"], row["in-use"], row["size"] > 0) for row in rows] == [
+        ("blog", "ready", is_blog_related, True),
+        ("shop", "missing", False, False),
+    ]
+    assert has_facts(model.refusal("drop-database", database="app-blog"), "forgets", "shop", "keeps")
+
+    model.run("drop-database", database="app-blog", confirm="app-blog")
+
+    assert (model.records["app-blog"].owner, model.records["app-blog"].state) == ("blog", "ready")
+    assert model.told(STORE) == "app-store"
+    assert "missing" not in model.run("list-databases")["databases"]
+
+
 def test_the_next_command_without_a_receiver_fits_any_application(model, tmp_path):
     (tmp_path / "backup.tar").touch()
     model.relate(without=[SHOP])
