@@ -170,7 +170,7 @@ class Monitor:
         answer = cluster_view.leader_answer
         is_removed = time.monotonic() - self._removed_since >= self.dialer.timing.hold_seconds
         # Without its row, this node can't tell whether controller.conf predates a member's join. The member's silence
-        # must then not allow this node to continue alone. If it reports a leader, that still forbids a rebuild.
+        # must then not allow this node to continue alone, but its response can still forbid a rebuild.
         unconfirmed_ids = self.roster.unconfirmed_ids
         peers = self.peers.peers(self.advertisement.cluster)
         running = situation.Running(
@@ -196,7 +196,7 @@ class Monitor:
                 past_cluster_uuids=members.held,
             ),
             running=running if self.node.running else None,
-            peers=tuple(p for p in peers if p.controller_id not in unconfirmed_ids or (p.holds_data and p.leader)),
+            peers=tuple(p for p in peers if p.controller_id not in unconfirmed_ids or self._is_ahead(p, running)),
             members=tuple(natural_order.sort(member_names)),
             strangers=self.peer_news.strangers,
             foreign=frozenset(members.foreign),
@@ -209,6 +209,12 @@ class Monitor:
             last_members=tuple(m.name for m in cluster_view.members) or self.start_permit.logged_members,
             hold_seconds=self.dialer.timing.hold_seconds,
         )
+
+    def _is_ahead(self, peer: situation.Peer, running: situation.Running) -> bool:
+        """Return whether the peer follows a leader, or has a newer log than the running node in the same epoch."""
+        is_comparable = self.node.running and self.identity is not None and peer.epoch == self.identity.epoch
+        has_newer_log = is_comparable and peer.superseded is None and peer.last > running.last
+        return bool(peer.holds_data and (peer.leader or has_newer_log))
 
     def _is_copy(self) -> bool:
         """Return whether the node is stopped, and its data directory is a copy (`Store.is_copied`)."""

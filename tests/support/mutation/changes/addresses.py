@@ -19,6 +19,12 @@ CHANGES = (
         f"{_TESTS}::test_adopted_address_is_saved_and_counts_in_decisions_only_once_its_row_is_read",
     ),
     Change(
+        "a forced rebuild ignores the newer log of a member that controller.conf does not list",
+        "dbaccessor.member.monitor:Monitor._is_ahead",
+        "lambda self, peer, running: bool(peer.leader)",
+        f"{_TESTS}::test_adopted_member_with_a_newer_log_forbids_a_forced_rebuild",
+    ),
+    Change(
         "a member is followed to a new address while its earlier process may be in a quorum",
         "dbaccessor.member.policy.moves:_MIN_QUORUM",
         "99",

@@ -11,22 +11,27 @@ import yaml
 
 from dbaccessor import conf, ownconf
 from dbaccessor.dqlite.local_node import MemberFact, Probe
+from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.member import node_rows
 from dbaccessor.member.address_watch import AddressWatch
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.monitor import Monitor
 from dbaccessor.member.peer_watch import PeerWatch
+from dbaccessor.member.policy import forced_rebuild
+from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.proxy import transport
 from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.proxy.peer_news import PeerNews
 from dbaccessor.member.proxy.revocation import Accepted
+from dbaccessor.member.raft_log_end import LogEnd
 from dbaccessor.member.records import MemberRecords
 from dbaccessor.member.roster import Roster
 from dbaccessor.network import dial
 from dbaccessor.network.handshake import Answer, Hello, Sighting
 from dbaccessor.state.identity import Epoch, Identity
 from dbaccessor.state.store import Store
+from message_facts import has_facts
 
 A, B, C, NEW = (f"127.0.0.{n}" for n in range(1, 5))
 OURS = {"cluster_uuid": "u", "epoch": Epoch(1, "e"), "dqlite_id": 7}
@@ -373,5 +378,33 @@ def test_member_at_an_adopted_address_counts_in_decisions_while_it_reports_a_lea
 
         view = monitor.view(ClusterView(scene.advertisement.identity, None), "")
         assert (view.peer("d") in view.peers_with_data) == is_visible
+
+    play(story)
+
+
+@pytest.mark.parametrize(("last_index", "is_refused"), [(99, False), (100, False), (101, True)])
+def test_adopted_member_with_a_newer_log_forbids_a_forced_rebuild(play, tmp_path, monkeypatch, last_index, is_refused):
+    log_end = SimpleNamespace(last=LastEntry(2, 100), damage="")
+    monkeypatch.setattr(LogEnd, "of", lambda *_, **__: log_end)
+
+    async def story(scene):
+        use_charm_conf(scene, tmp_path)
+        scene.advertisement.publish(Answer(accepted=True, running=True))
+        identity = scene.advertisement.identity
+        voters = (identity.name, "controller-b-8", "controller-c-9")
+        members = tuple(MemberFact(7 + n, name, "voter") for n, name in enumerate(voters))
+        parts = {name: getattr(scene, name) for name in ("roster", "advertisement", "dialer", "peers")}
+        node = MagicMock(running=True, silent_seconds=600.0)
+        monitor = with_mocks(Monitor, store=Store(tmp_path), node=node, peer_news=scene.news, **parts)
+        scene.call("d", "d1", NEW)
+        await asyncio.sleep(0)
+        scene.says.clear()
+        scene.says[NEW] = answer("d", "d1", holds_data=True, last_term=2, last_index=last_index)
+        await scene.peers.poll()
+
+        view = monitor.view(ClusterView(identity, Probe("", members)), "")
+        plan = forced_rebuild.plan(view, frozenset(voters), force=True)
+
+        assert has_facts(plan, "controller d", "newer log") if is_refused else isinstance(plan, Reconfigure)
 
     play(story)
