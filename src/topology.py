@@ -152,10 +152,18 @@ def explain_incomplete_view(view: View) -> str | None:
     if view.goal is None:
         return "goal-state is unavailable"
     if unseen_units := natural_order.sort(view.goal.alive - view.units.keys()):
-        return f"{', '.join(unseen_units)} not in the relation yet"
+        # A new leader unit sees its peers one at a time, including those that have long been members.
+        if new_units := [unit for unit in unseen_units if not _is_member(unit, view)]:
+            return f"{', '.join(new_units)} not in the relation yet"
+        return "the leader unit is still discovering its peers"
     if newer_units := natural_order.sort(unit for unit, bag in view.units.items() if bag.schema > SCHEMA):
         return f"{', '.join(newer_units)} uses a newer schema: refresh this unit"
     return None
+
+
+def _is_member(unit: str, view: View) -> bool:
+    published_id = next((i for i, name in view.app.units.items() if name == unit), None)
+    return (published_id or assigned_id(unit, view.app)) in {*view.member_ids, *view.app.addresses}
 
 
 def newest_state(view: View, cluster_uuid: str) -> str:

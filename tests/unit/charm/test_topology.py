@@ -173,6 +173,18 @@ def test_dying_unit_is_not_added_to_the_map():
     assert propose(FOUNDED, U0, U1, U2, alive=["c/0", "c/1"], dying=["c/2"]).app == FOUNDED
 
 
+@pytest.mark.parametrize("new_units", [(), ("c/4",)])
+def test_members_that_a_new_leader_has_not_seen_delay_departures_but_are_not_named(new_units: tuple[str, ...]):
+    goal = Goal(frozenset({"c/1", "c/2", "c/3", *new_units}))
+    view = View(FOUNDED, {"c/2": U2}, goal, member_ids=frozenset("0123"))
+
+    proposal = topology.propose(view, lambda: "u-new")
+
+    assert proposal.app.departed == ()
+    assert proposal.incomplete_view_reason
+    assert tuple(unit for unit in goal.alive if unit in proposal.incomplete_view_reason) == new_units
+
+
 def test_pending_unit_alone_causes_no_new_generation():
     proposal = propose(FOUNDED, U0, U1, alive=["c/0", "c/3"], dying=["c/1"])
 
