@@ -47,6 +47,7 @@ class Reconciler:
         self._unit = charm.unit
         self._node: control_socket.Status | None = None
         self._has_seen_node = False
+        self._is_start_postponed = False
         self._staying_units = frozenset[str]()
         self._backup_note: str | None = None
         self._api_note: str | None = None
@@ -214,10 +215,13 @@ class Reconciler:
         # Until controller.conf has an address for this controller, its node can only wait, so most hooks don't start
         # controllerd. These events start it anyway, so that the status shows what the node is waiting for.
         always_start = isinstance(event, ops.StartEvent | ops.UpdateStatusEvent | ops.ActionEvent)
-        if isinstance(event, ops.InstallEvent) or not (always_start or _has_address_in_conf() or restart_due):
-            return False
+        is_too_early = isinstance(event, ops.InstallEvent) or not (
+            always_start or _has_address_in_conf() or restart_due
+        )
+        is_new = not facts.node_identity.cluster_uuid
         # A new unit sees its relations one at a time, and must not join before it has the grants for all of them.
-        if isinstance(event, ops.RelationCreatedEvent) and not facts.node_identity.cluster_uuid:
+        if is_too_early or (is_new and isinstance(event, ops.RelationCreatedEvent)):
+            self._is_start_postponed = is_new
             return False
         newly_permitted = self._permit_start()
         may_restart = (
@@ -274,6 +278,8 @@ class Reconciler:
             workload.confinement_note(),
             last_backup.success_note(),
         )
+        if self._node is None and self._is_start_postponed:
+            self.status.add(ops.WaitingStatus("controllerd is starting"))
         self.status.add_node(self._node, unit_status.from_node(self._node, *notes, data_loss=old_data.note(self._node)))
         self._has_seen_node = True
         self._staying_units = facts.goal.alive if facts.goal is not None else frozenset()

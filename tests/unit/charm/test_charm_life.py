@@ -225,3 +225,14 @@ def test_first_answering_member_publishes_the_silent_members(machine: Machine, h
 
     assert relation_of(out).local_unit_data.get("silent", "") == published
     assert "silent" not in relation_of(later).local_unit_data
+
+
+def test_new_unit_reports_a_silent_controllerd_only_after_starting_it(machine: Machine):
+    peers = relation(FOUNDED, OWN)
+    given = state(peers, "10.0.0.4/24", leader=False)
+
+    before = machine.run(machine.context.on.relation_created(peers), given)
+    assert (machine.systemd.running, before.unit_status) == (False, ops.WaitingStatus("controllerd is starting"))
+
+    after = machine.run(machine.context.on.start(), before)
+    assert (machine.systemd.running, "not responding" in after.unit_status.message) == (True, True)
