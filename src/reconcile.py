@@ -36,8 +36,6 @@ from tls import api_certificate
 
 logger = logging.getLogger(__name__)
 
-_LEAVING = "leaving the cluster"
-
 
 class Reconciler:
     """Does the work of one hook. `status` collects what `juju status` will show."""
@@ -88,7 +86,7 @@ class Reconciler:
         Pass the peer relation during its relation-broken hook, in which the model no longer lists it.
         """
         if paths.UNIT_FILE.exists():
-            self._unit.status = ops.MaintenanceStatus(_LEAVING)  # Set it now, because leaving can take a minute.
+            self._unit.status = handover.LEAVING  # Set it now, because leaving can take a minute.
             handover.leave(self._charm, relation, self._start_leaving_member_and_wait)
             workload.stop()
         self.status.replace(ops.MaintenanceStatus("controllerd stopped"))
@@ -141,7 +139,7 @@ class Reconciler:
 
     def _keep_voting_until_removed(self, facts: Facts) -> None:
         logger.info("this unit is leaving: not publishing or rendering anything")
-        self.status.add(ops.MaintenanceStatus(_LEAVING))
+        self.status.add(handover.LEAVING)
         self._start_leaving_member(facts.node_identity)
         control_socket.announce_departure(paths.STATE_DIR)
 

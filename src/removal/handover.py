@@ -29,6 +29,7 @@ logger = logging.getLogger(__name__)
 # Longer than a cloud takes to provision a machine. After this, the hook fails and Juju retries it.
 DEADLINE_SECONDS = 1800.0
 POLL_SECONDS = 1.0
+LEAVING = ops.MaintenanceStatus("leaving the cluster")
 
 
 class RemovalBlocked(Exception):
@@ -43,7 +44,8 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
     app = _read_app_bag(charm, relation)
     deadline = time.monotonic() + DEADLINE_SECONDS
     refusal = None
-    last_status = None
+    last_status: ops.StatusBase | None = None
+    has_waited = False
     leaderless_since = math.inf
     while True:
         revive()
@@ -52,11 +54,15 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         is_outside_cluster = not disk.cluster_uuid or disk.has_left
         may_leave = is_outside_cluster or last_copy.can_leave(view) or last_copy.has_successor(view)
         drain_reason = runs.drain() if may_leave else None
-        if may_leave and drain_reason is None:
+        must_wait = not may_leave or drain_reason is not None
+        if not must_wait:
+            if has_waited:  # Leaving can take a minute, during which the reason for the wait would be outdated.
+                charm.unit.status = last_status = LEAVING
             has_left, refusal = control_socket.leave(paths.STATE_DIR)
             logger.info("this unit %s", refusal)
             if has_left or is_outside_cluster or last_copy.can_leave(view := _read_view(charm.unit.name, app, refusal)):
                 return
+        has_waited = must_wait
         now = time.monotonic()
         leaderless_since = math.inf if view.members else min(leaderless_since, now)
         status = unit_status.one_line(

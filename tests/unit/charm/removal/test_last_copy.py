@@ -170,8 +170,10 @@ def test_stop_waits_with_a_status_and_then_leaves(
     with machine.controllerd:
         out = machine.run(machine.context.on.stop(), last)
 
-    said = machine.context.unit_status_history[-1].message
-    assert ("juju exec --machine" if ending == "the hold is released" else f"waiting for {APP}/1 to join") in said
+    *_, while_waiting, while_leaving = machine.context.unit_status_history
+    reason = "juju exec --machine" if ending == "the hold is released" else f"waiting for {APP}/1 to join"
+    assert reason in while_waiting.message
+    assert while_leaving == handover.LEAVING
     assert machine.controllerd.requests.count("POST /leave") == 1
     assert out.unit_status == ops.MaintenanceStatus("controllerd stopped")
     assert not machine.systemd.running
