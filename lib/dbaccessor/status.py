@@ -16,7 +16,9 @@ from dbaccessor.support.majority import quorum
 from dbaccessor.support.node_names import without_node_ids as without_node_ids
 
 SCHEMA = 1
-NOT_HA = "not HA: may lose 0"  # How `Cluster.advice` begins if the cluster is healthy but not highly available.
+# How `Cluster.advice` begins if the cluster is healthy but not highly available.
+# Other versions match this text, so never reword it.
+NOT_HA = "not HA: may lose 0"
 GROWING = f"{NOT_HA}; waiting for the new units to join"
 UNSETTLED = "it has not heard from the leader yet"  # The only `Member.problem` that is not a fault.
 JOB_ADVICE = "see `hactl jobs`"

@@ -16,6 +16,7 @@ from dbaccessor.support import files
 
 _FILE = "last.json"
 # Stored when a backup begins, because a power cut leaves no time to store a failure.
+# Other versions match this text, so never reword it.
 UNFINISHED = "it has not finished"
 
 

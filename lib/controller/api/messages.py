@@ -41,6 +41,7 @@ NO_QUORUM = "no-quorum"
 _T = TypeVar("_T")
 
 # The close reason that a controller sends to an agent to rebalance the load. It is followed by an address.
+# Other versions match this text, so never reword it.
 MOVE_TO = "another controller has fewer agents: move to "
 
 

@@ -37,6 +37,11 @@ from controller.engine.manifold import (
 
 log = logging.getLogger(__name__)
 
+# A stopped worker's reason starts with one of these after an error. Other versions of hactl match them, so never reword
+# them.
+FAILED = "failed:"
+FATAL = "fatal:"
+
 _T = TypeVar("_T")
 
 _MISSING_PREFIX = "missing: "
@@ -251,7 +256,7 @@ class Engine:
         if previous_failure is not None and count and told_to_stop:
             self._failures[name] = previous_failure
         if error is not None and not is_expected and self._is_fatal(error):
-            self._set_state(node, "stopped", f"fatal: {error}")
+            self._set_state(node, "stopped", f"{FATAL} {error}")
             self._fatal = self._fatal or error
             self._ending.set()
         elif told_to_stop:
@@ -278,7 +283,7 @@ class Engine:
             delay = self._delays.after(node.recent_errors) * self._rng.uniform(0.9, 1.1)
             reason = sentence(error)
             log.error("%s failed, restarting it in %.1f s: %s", name, delay, reason, exc_info=error)
-            self._set_state(node, "stopped", f"failed: {reason}")
+            self._set_state(node, "stopped", f"{FAILED} {reason}")
             recovery_seconds = min(max(2 * run_seconds, _MIN_RECOVERY_SECONDS), _MAX_RECOVERY_SECONDS)
             self._failures[name] = Failure(count + 1, reason, recovery_seconds)
             self._schedule_start(name, delay)

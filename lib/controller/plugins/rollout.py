@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-HAS_RUN: Final = "has run"
+HAS_RUN: Final = "has run"  # Other versions match this text, so never reword it.
 MAX_CRASHES: Final = 3
 _CRASHES_SECONDS: Final = 3600.0
 

@@ -24,6 +24,7 @@ from controller.leases.lease import JOB, Key
 from controller.scheduler.listing import TROUBLE_VERBS
 
 # The error recorded for a run that the next lease holder finds unfinished.
+# Other versions match this text, so never reword it.
 LOST: Final = "its controller has stopped, or has lost the lease"
 
 _HOUR_SECONDS: Final = 3600

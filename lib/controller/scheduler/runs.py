@@ -28,6 +28,7 @@ MAX_ROWS_OF_MODEL: Final = 5
 MAX_OUTPUT_CHARACTERS: Final = 4096
 
 # These are the reasons for which a slot is skipped. They are stored, and `knows_outcome` compares them.
+# Other versions match RESTORED and RAN_EARLY, so never reword those.
 PAUSED: Final = "the job was paused"
 RESTORED: Final = "the cluster was restored or rebuilt, so it is unknown whether a run has started"
 RESCHEDULED: Final = "the schedule was changed or removed before the run could start"

@@ -11,6 +11,7 @@ PREFIX: Final = "app-"
 RESTORE_SECONDS: Final = 4 * 3600.0
 DROP_SECONDS: Final = 360.0
 # This text is part of the stored format, because the records of 0.6.0 name a successor only in their note.
+# Other versions match this text, so never reword it.
 _REPLACED: Final = " had it before "
 
 # "unrecorded" is a database with our prefix that was created by a worker, an import or a partial backup. The record of

@@ -20,7 +20,8 @@ MAX_WRITES: Final = 1000
 MAX_WRITE_BYTES: Final = 1 << 20
 MAX_INPUT_BYTES: Final = 512 << 10  # Inputs are sent as one value, which a leader may limit to 1 MiB.
 
-# The leader's error text for a time that its clock has not reached.
+# The leader's error text for a time that its clock has not reached (engine/src/client_transactions.c).
+# Other versions match this text, so never reword it.
 TIME_AHEAD: Final = "the leader's clock was set back"
 # The leader waits at most 50 ms for its clock to reach a time that the replica has used (engine/src/inputs.c).
 MAX_ADVANCE_MICROSECONDS: Final = 45_000

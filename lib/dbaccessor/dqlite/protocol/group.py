@@ -22,7 +22,7 @@ from dbaccessor.sql.wide_rows import Width
 # The node's function fails with VIOLATED while a deferred foreign key is violated, because a later write could hide the
 # violation. It also resets `last_insert_rowid()` for the next caller.
 CHECK_FUNCTION: Final = "ha_controller_check_deferred"
-VIOLATED: Final = "FOREIGN KEY constraint failed"
+VIOLATED: Final = "FOREIGN KEY constraint failed"  # Other versions match this text, so never reword it.
 _SQLITE_MISMATCH: Final = 20
 # Errors that a write would also get in its own transaction. Others, such as exceeding a limit, may be due to the group.
 _OWN_ERRORS: Final = (errors.ERROR, errors.CONSTRAINT, _SQLITE_MISMATCH)

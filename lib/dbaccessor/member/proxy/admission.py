@@ -13,6 +13,7 @@ from dbaccessor.network.handshake import PURPOSES, Answer, Hello, newer_epoch
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import controller_of
 
+# Other versions match these two texts to decide whether a node may give up its data, so never reword them.
 _DEPARTED = "has departed for good"
 _RETIRED = "the authority that signed the certificate of"
 
