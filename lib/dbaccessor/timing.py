@@ -29,7 +29,8 @@ class Timing:
     election_seconds: float  # The longest election timeout.
     hold_seconds: float  # How long a fault must last before a voter is replaced, or a reconfiguration is forced.
     lag_seconds: float  # A member that takes this long to store an entry is considered unhealthy.
-    stall_seconds: float  # A stand-by that stores nothing for this long is replaced. A snapshot must fit in it.
+    # A stand-by that stores nothing for this long is replaced. A snapshot must fit in it.
+    standby_timeout_seconds: float
     mute_seconds: float  # If a stand-by responds to no raft message for this long, its raft is considered stopped.
     refusing_seconds: float  # A node that refuses all of its leader's messages for this long is restarted.
     silence_seconds: float  # If a majority has heard nothing from the leader for this long, it elects another one.
@@ -61,7 +62,7 @@ def for_latency(latency_ms: int = LATENCY_DEFAULT_MS) -> Timing:
         election_seconds=30 * latency,
         hold_seconds=2.5 * factor,
         lag_seconds=7.5 * factor,
-        stall_seconds=60 * factor,
+        standby_timeout_seconds=60 * factor,
         mute_seconds=_MUTE_SECONDS * factor,
         refusing_seconds=20 * factor,
         # Shorter than Dqlite's shortest election timeout (0.9 s) at the default latency, but longer at a low latency.

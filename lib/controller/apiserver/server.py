@@ -121,7 +121,7 @@ class Server:
             source = source_of(address)
             if _has_disconnected(client_socket):
                 self._counts["left"] += 1
-            elif self._has_room(source) and (context := self._context()) is None:
+            elif self._make_room(source) and (context := self._context()) is None:
                 self._counts["no-certificate"] += 1
             if context is None:
                 client_socket.close()
@@ -132,11 +132,11 @@ class Server:
             self._unauthenticated_per_source[source] += 1
             task.add_done_callback(self._forget)
 
-    def _has_room(self, source: str) -> bool:
-        """Return whether the server accepts a new connection from `source`.
+    def _make_room(self, source: str) -> bool:
+        """Make room for a new connection from `source` if necessary, and return whether the server accepts it.
 
-        If too many connections have not logged in, make room: find the source (IPv4 address or IPv6 network) that has
-        the most of them, and close its oldest one. This prevents one source from locking out the others.
+        If too many connections have not logged in, find the source (IPv4 address or IPv6 network) that has the most
+        of them, and close its oldest one. This prevents one source from locking out the others.
         """
         limits = self._limits
         if len(self._connections) >= limits.connections:

@@ -130,7 +130,7 @@ class HealthWatch:
         report = survey.reports.get(member.dqlite_id)
         is_lagging = member.dqlite_id in self.lagging
         # A stand-by that lags may be receiving a large snapshot. Its replacement would have to start from zero.
-        is_stalled = now - max(record.due_since, record.moved_at) >= survey.timing.stall_seconds
+        is_stalled = now - max(record.due_since, record.moved_at) >= survey.timing.standby_timeout_seconds
         is_faulty = report is None or report.ailing or is_stalled or (is_lagging and member.role is Role.VOTER)
         record.faulty_since = min(record.faulty_since, now) if is_faulty else math.inf
         if now - record.faulty_since >= survey.timing.hold_seconds or (report is not None and report.retiring):

@@ -34,7 +34,7 @@ class Facts:
 
     - `nodes` are the members in raft's configuration. `answering` are those whose nodes are running, and `healthy`
       those that also store new entries.
-    - `earlier` are those that do not support membership commands. `remembered` are all that this member knows to have
+    - `outdated` are those that do not support membership commands. `remembered` are all that this member knows to have
       had a node.
     - `departed` is this member's argument of that name. `aliases` are as in `dbaccessor.state.identity.Members`.
     """
@@ -46,7 +46,7 @@ class Facts:
     voters: frozenset[str]
     answering: frozenset[str]
     healthy: frozenset[str]
-    earlier: frozenset[str] = frozenset()
+    outdated: frozenset[str] = frozenset()
     remembered: frozenset[str] = frozenset()
     departed: frozenset[str] = frozenset()
     aliases: Mapping[str, str] = field(default_factory=dict)
@@ -64,12 +64,11 @@ class Facts:
 class Plan:
     """The changes that a command makes to the member list.
 
-    `goes` is the id of the member to remove and `comes` that of the member to add, or "" for none. `changes` is empty
-    if the list is already correct.
+    An id is "" if the command removes or adds no member. `changes` is empty if the list is already correct.
     """
 
-    goes: str
-    comes: str
+    removed_id: str
+    added_id: str
     changes: Mapping[str, Change]
 
 
@@ -79,7 +78,7 @@ def plan(request: Request, facts: Facts) -> Plan:
     `request.address` must be a valid address, or "". Raises Refused with the remedy.
     """
     old_id = "" if request.command == "add-member" else _find_member(request.member, facts)
-    if outdated := natural_order.sort(facts.earlier - {old_id}):
+    if outdated := natural_order.sort(facts.outdated - {old_id}):
         raise errors.Refused(
             f"member {', '.join(outdated)} would not learn of the change: upgrade it to version 0.4.0 or later and run"
             " it with connect or serve; or change `members` and `departed`, and restart the members one at a time"

@@ -268,7 +268,7 @@ class _Service:
             voters=frozenset(ids[member.dqlite_id] for member in view.members if member.role is Role.VOTER),
             answering=frozenset(ids[i] for i in ids.keys() & view.alive),
             healthy=frozenset(ids[i] for i in ids.keys() & view.alive - view.member_problems.keys()),
-            earlier=frozenset(i for i, a in view.last_answers.items() if a.changes is None and i in ids.values()),
+            outdated=frozenset(i for i, a in view.last_answers.items() if a.changes is None and i in ids.values()),
             remembered=frozenset(known.controller_id for known in stored_members.known),
             departed=self._departed,
             aliases=stored_members.aliases,
@@ -288,26 +288,28 @@ class _Service:
             reported = {i: a.changes for i, a in view.answers.items() if i in nodes and a.changes is not None}
             behind = [i for i, changes in reported.items() if not changes.includes(plan.changes)]
             has_leader = view.leading or view.leader_answer is not None
-            if self._merge_changes() and has_leader and not behind and plan.goes not in nodes:
+            if self._merge_changes() and has_leader and not behind and plan.removed_id not in nodes:
                 return "\n".join(_report(plan, self._conf, view))
             if self._loop.time() >= deadline:
-                keep_running = f"keep member {plan.goes} running until dbaccessor status no longer lists it"
-                remedy = keep_running if plan.goes in nodes else f"see the log of member {', '.join(behind) or 'here'}"
+                keep_running = f"keep member {plan.removed_id} running until dbaccessor status no longer lists it"
+                remedy = (
+                    keep_running if plan.removed_id in nodes else f"see the log of member {', '.join(behind) or 'here'}"
+                )
                 raise errors.Indefinite(f"the change has been recorded but is still in progress: {remedy}")
             await asyncio.sleep(_PAUSE_SECONDS)
 
 
 def _report(plan: Plan, conf: ControllerConf, view: ClusterView) -> list[str]:
-    lines = [f"member {plan.goes} has been removed: stop it permanently"] if plan.goes else []
+    lines = [f"member {plan.removed_id} has been removed: stop it permanently"] if plan.removed_id else []
     running = {controller_of(member.name) for member in view.members if member.dqlite_id in view.alive}
-    if plan.comes in running:
-        lines.append(f"{plan.comes} is a member")
-    elif plan.comes in view.answers:
-        lines.append(f"member {plan.comes} is joining: dbaccessor status shows when it has caught up")
-    elif plan.comes:
+    if plan.added_id in running:
+        lines.append(f"{plan.added_id} is a member")
+    elif plan.added_id in view.answers:
+        lines.append(f"member {plan.added_id} is joining: dbaccessor status shows when it has caught up")
+    elif plan.added_id:
         addresses = conf.db_bind_addresses
         members = ",".join(i if i == addresses[i] else f"{i}={addresses[i]}" for i in natural_order.sort(addresses))
-        lines.append(f"member {plan.comes} can now join: start it with an empty directory and the members {members}")
+        lines.append(f"member {plan.added_id} can now join: start it with an empty directory and the members {members}")
     elif len(view.members) < 3:
         lines.append("the cluster has fewer than three members, so losing one stops writes")
     return [

@@ -40,7 +40,7 @@ CHANGES = (
     Change(
         "the leader waits for ever for a stand-by that stores nothing",
         "dbaccessor.timing:for_latency",
-        "lambda *latency: Timing(**{**vars(original(*latency)), 'stall_seconds': float('inf')})",
+        "lambda *latency: Timing(**{**vars(original(*latency)), 'standby_timeout_seconds': float('inf')})",
         "tests/unit/dbaccessor/dqlite/roles/test_health.py"
         "::test_a_stand_by_that_stores_nothing_has_failed_after_the_stall_time",
     ),
