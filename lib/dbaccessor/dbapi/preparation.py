@@ -38,9 +38,9 @@ class Preparer:
         self._triggers = frozenset().union(*triggers)
 
     def prepare(self, sql: str) -> Prepared | Result:
-        """Return the same as `read`, or the result of a statement that the connection handles itself.
+        """Return the same as `check_and_rewrite`, or the result of a statement that the connection handles itself.
 
-        Unlike `read`, this leaves REGEXP alone in a query that may call the program's own function.
+        Unlike `check_and_rewrite`, this leaves REGEXP alone in a query that may call the program's own function.
         """
         self.limits.check_length(sql)
         find = _find_in_short if len(sql) <= statements.MAX_SHORT_CHARACTERS else _find

@@ -6,6 +6,16 @@ imported files. A statement that converts a blob to text in some other way is no
 
 NUL is harmless inside an expression, so a query that constructs one is wrapped in another query, which fails if a
 result value contains NUL. A write is rejected unless its SQL shows that the NUL is only counted, compared or removed.
+For example:
+
+    UPDATE t SET x = replace(x, char(0), '')   -- Sent unchanged, because the NUL is removed.
+    DELETE FROM t WHERE x = 'a' || char(0)     -- Sent unchanged, because the NUL is only compared.
+    INSERT INTO t VALUES ('a' || char(0))      -- Rejected.
+    SELECT x || char(0) FROM t                 -- Sent as follows:
+
+    WITH guarded_result(c0) AS (SELECT x || char(0) FROM t)
+    SELECT CASE WHEN typeof(c0) = 'text' AND instr(c0, char(0)) THEN <an error> ELSE c0 END AS c0
+    FROM (SELECT * FROM guarded_result LIMIT -1 OFFSET 0)
 """
 
 from __future__ import annotations
@@ -29,7 +39,7 @@ _REMOVERS: Final = ("REPLACE", "TRIM", "LTRIM", "RTRIM")
 _CONDITIONS: Final = ("WHERE", "ON", "HAVING", "WHEN", "BY")
 _VALUES: Final = ("SELECT", "DISTINCT", "ALL", "VALUES", "SET", "RETURNING", "THEN", "ELSE", "DEFAULT", "AS", "BEGIN")
 # `_token_symbol` maps tokens to the letters in these patterns: `c` is a comparison, `n` is NOT, and `o` is a name,
-# literal or parameter.
+# literal or parameter. For example, `x IS NOT 'a' || char(0)` becomes `ocno||o(`.
 _OPERAND: Final = r"(?:o(?:\.o)*\(?|\()"
 _COMPARED_AFTER: Final = re.compile(rf"(?:\|\|{_OPERAND})*n?[c=]")
 _COMPARED_BEFORE: Final = re.compile(rf"[c=]n?(?:{_OPERAND}\|\|)*o?$")

@@ -2,6 +2,14 @@
 
 The response may be lost, so the commit mark must hold the entire outcome. For RETURNING, its `inserted` column is a
 blob of NUL-separated parts: the rows' integers followed by the rowid, and then each column's name and declared type.
+
+For example, with a time limit of 30 s, `INSERT INTO t (x) VALUES ('a'), ('b') RETURNING id` is sent as one request:
+
+    BEGIN IMMEDIATE; SHARE 30000 INSERT INTO t (x) VALUES ('a'), ('b') RETURNING id;
+    INSERT INTO schema_commit_mark VALUES (<number>, <id>, changes(), ha_controller_shared_outcome())
+
+There is no COMMIT, because the node adds the other pending writes and then commits. If the new rows have the ids 7 and
+8, the mark records 2 changes and the blob `7 8 8<NUL>id<NUL>INTEGER`, from which `read_result` rebuilds the result.
 """
 
 from __future__ import annotations
