@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import time
+from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
@@ -55,6 +56,18 @@ class Status(dbaccessor.status.Status, frozen=True, rename="kebab", kw_only=True
         return self.state in ("serving", "waiting") and not self.serves
 
 
+@dataclass(frozen=True)
+class ClientUpdate:
+    """The outcome of updating the related applications.
+
+    `digest` identifies the API details that they now have. It is None if this is not the leader unit, or no application
+    is related. Unless the update `is_complete`, controllerd requests another hook as soon as it can read the database.
+    """
+
+    digest: str | None = None
+    is_complete: bool = True
+
+
 def status(state_dir: Path) -> Status | None:
     body = _get(state_dir, "/status")
     if body is None:
@@ -98,15 +111,16 @@ def wait_until_serving(state_dir: Path, timeout_seconds: float) -> Status | None
 
 
 def report_displayed_status(
-    state_dir: Path, seen: Status | None, *, include_cluster: bool, clients: str | None = None
+    state_dir: Path, seen: Status | None, *, include_cluster: bool, clients: ClientUpdate
 ) -> None:
     """Tell controllerd what `juju status` shows after this hook, so that it can request a hook when that is outdated.
 
     `seen` is None if controllerd did not respond. The message is sent anyway, because a frozen controllerd reads it
-    when it resumes. `clients` is the result of `client_relation.sync`. Failures are ignored.
+    when it resumes. Failures are ignored.
     """
     headline = seen.headline if seen is not None else None
-    status_lines: dict[str, Line | str] = {} if clients is None else {"clients": clients}
+    digest = clients.digest if clients.is_complete else ""  # An empty digest is always outdated.
+    status_lines: dict[str, Line | str] = {} if digest is None else {"clients": digest}
     if headline is not None:
         status_lines |= {"controller": headline.controller} | ({"cluster": headline.cluster} if include_cluster else {})
     with contextlib.suppress(unix_http.NoSocket, unix_http.SocketTimeout):

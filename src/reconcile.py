@@ -25,6 +25,7 @@ import workload
 from addresses import bind_address
 from applications import client_relation, databases
 from backup import hook_work, last_backup, s3_relation, schedule
+from control_socket import ClientUpdate
 from controller.unit import hold
 from hook_facts import Facts
 from hook_status import HookStatus, Severity
@@ -77,8 +78,8 @@ class Reconciler:
 
         is_starting = self._run_controllerd(event, facts, restart_due=restart_due, resume=resume)
         self._observe_node(facts, wait=(is_starting or has_new_conf) and published.has_certificate)
-        clients_digest = self._serve_relations(facts)
-        self._report_status(event, facts, clients_digest)
+        clients = self._serve_relations(facts)
+        self._report_status(event, facts, clients)
 
     def stop(self, relation: ops.Relation | None = None) -> None:
         """Leave the cluster permanently and stop controllerd. Blocks while this unit may hold the last copy.
@@ -238,24 +239,20 @@ class Reconciler:
             self._node = control_socket.status(paths.STATE_DIR)
         publish.publish_node(self._charm, facts, self._node)
 
-    def _serve_relations(self, facts: Facts) -> str | None:
-        """Give related applications their addresses and databases, and the API its certificate.
-
-        Return the `clients` argument for `control_socket.report_displayed_status`. If a database is still pending, that
-        is "", which makes controllerd request another hook.
-        """
-        clients_digest = client_relation.sync(self._charm, self._node, self.status)
+    def _serve_relations(self, facts: Facts) -> ClientUpdate:
+        """Give related applications their addresses and databases, and the API its certificate."""
+        clients = client_relation.sync(self._charm, self._node, self.status)
         serves = self._node is not None and self._node.serves
-        is_complete = databases.sync(self._charm, facts, self.status, serves=serves)
+        has_all_databases = databases.sync(self._charm, facts, self.status, serves=serves)
         with self.status.report_disk_errors():
             self._api_note = api_certificate.sync(self._charm, facts.app.pki, self._node, facts.options.hostnames)
-        return clients_digest if is_complete else ""
+        return ClientUpdate(clients.digest, clients.is_complete and has_all_databases)
 
-    def _report_status(self, event: ops.EventBase, facts: Facts, clients_digest: str | None) -> None:
+    def _report_status(self, event: ops.EventBase, facts: Facts, clients: ClientUpdate) -> None:
         if not isinstance(event, ops.InstallEvent):
             self._add_node_status(facts)
             control_socket.report_displayed_status(
-                paths.STATE_DIR, self._node, include_cluster=self._unit.is_leader(), clients=clients_digest
+                paths.STATE_DIR, self._node, include_cluster=self._unit.is_leader(), clients=clients
             )
         if self._node is not None and self._node.version:
             self._unit.set_workload_version(self._node.version)

@@ -25,6 +25,7 @@ import ops
 import control_socket
 import db_cluster
 import paths
+from control_socket import ClientUpdate
 from controller.unit import control_client
 from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
 from hook_status import HookStatus
@@ -42,31 +43,26 @@ _MAX_CHARACTERS = 60
 _READ_SECONDS = 2.0
 
 
-def sync(charm: ops.CharmBase, node: control_socket.Status | None, status: HookStatus) -> str | None:
+def sync(charm: ops.CharmBase, node: control_socket.Status | None, status: HookStatus) -> ClientUpdate:
     """Update the users, secrets and databags to match the relations.
 
-    Nothing is changed unless this is the leader unit and its node is serving. The return value is:
-
-    - a digest of the data that the related applications now have
-    - None if this is not the leader unit, or no application is related
-    - "" if work remains for another hook, which controllerd requests as soon as it can read the database
+    Nothing is changed unless this is the leader unit and its node is serving.
     """
     if not charm.unit.is_leader():
-        return None
+        return ClientUpdate()
     relations = existing_relations(charm)
     if node is None or not node.serves:
-        return "" if relations else None  # When the node serves again, controllerd requests a hook.
-    digest: str | None = ""
+        return ClientUpdate(is_complete=not relations)
     try:
         users = {user["name"] for user in _read("/users")["users"] if user["name"].endswith(_DOMAIN)}
-        digest = _sync_users(charm, relations, users, status) if relations or users else None
+        return _sync_users(charm, relations, users, status) if relations or users else ClientUpdate()
     except (Failure, ops.ModelError) as error:
         problem = " ".join(str(error).split())
         logger.info("cannot update the users of related applications: %s", problem)
         # The node's status already reports these two errors.
         if not (isinstance(error, Failure) and error.code in (NO_QUORUM, UNREACHABLE)):
             status.add(ops.WaitingStatus(f"related applications are waiting for API access: {problem}"))
-    return digest
+        return ClientUpdate(is_complete=False)
 
 
 def existing_relations(charm: ops.CharmBase) -> list[ops.Relation]:
@@ -100,10 +96,10 @@ def _exists(charm: ops.CharmBase, relation: ops.Relation) -> bool:
 
 def _sync_users(
     charm: ops.CharmBase, relations: Sequence[ops.Relation], users: set[str], status: HookStatus
-) -> str | None:
-    """Apply the updates for `sync` and return the digest. `users` are the application users now in the database."""
+) -> ClientUpdate:
+    """Apply the updates for `sync`. `users` are the application users now in the database."""
     details = _read("/client-details") if relations else {}
-    digest: str | None = details.get("digest")
+    is_complete = True
     needed_users = set()
     for relation in relations:
         try:
@@ -113,9 +109,9 @@ def _sync_users(
             logger.info("leader: %s", problem)
             status.add(ops.WaitingStatus(problem))
             needed_users |= {user for user in users if _relation_id_of(user) == str(relation.id)}
-            digest = ""
+            is_complete = False
     _remove(charm.model, users - needed_users, {str(relation.id) for relation in relations})
-    return digest
+    return ClientUpdate(details.get("digest"), is_complete)
 
 
 def _relation_id_of(user: str) -> str | None:
