@@ -19,7 +19,7 @@ _SHARED = {
     "test_charm_management_space.py": "two units with two networks",
     "test_charm_client_config.py": "one unit",
     "test_charm_machines.py": "one unit",
-    "test_localjuju_two_units.py": "two units of pulse",
+    "test_two_units.py": "two units of pulse",
 }
 # One process runs these files in turn. On two cores, the local reads run starves the five members of the progress run,
 # whose writes then miss their deadline.

@@ -12,7 +12,7 @@ import pytest
 from localjuju import versions
 from recorder import recordings
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 PAGE = ROOT / "docs/contribute/localjuju.md"
 
 

@@ -17,7 +17,7 @@ from clusters import pulse_run
 from localjuju.provider import cloud_log
 from system import network_of, preloaded
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 PATHS = os.pathsep.join(str(ROOT / folder) for folder in ("lib", "tests/support", "tools"))
 SERVICE = (
     "[Service]\nExecStart=/var/lib/cloud/python3 -c 'import time, yaml; time.sleep(4714)'\nRestart=always\n"

@@ -14,7 +14,7 @@ from localjuju.client import Client
 from system import preloaded
 from system.typed_commands import Terminal
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 
 
 @pytest.fixture

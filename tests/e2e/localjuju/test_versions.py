@@ -11,7 +11,7 @@ from localjuju.client import Client, ClientError
 from localjuju.models import Models
 from system.typed_commands import Terminal
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 METADATA = "name: idle\ntype: charm\nstorage: {data: {type: filesystem}}\n"
 
 
