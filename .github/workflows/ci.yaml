@@ -87,6 +87,8 @@ jobs:
         with:
           persist-credentials: false
       - uses: canonical/setup-lxd@8c6a87bfb56aa48f3fb9b830baa18562d8bfd4ee # v1
+        with:
+          channel: 5.21/stable
       - run: sudo snap install charmcraft --classic
       - run: scripts/pack
       - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
@@ -112,6 +114,8 @@ jobs:
           persist-credentials: false
           fetch-depth: 0 # One test refreshes from the commit of the last release.
       - uses: canonical/setup-lxd@8c6a87bfb56aa48f3fb9b830baa18562d8bfd4ee # v1
+        with:
+          channel: 5.21/stable
       - name: Prepare LXD's networks
         run: |
           lxc network set lxdbr0 ipv6.address=none

@@ -92,6 +92,8 @@ jobs:
         with:
           persist-credentials: false
       - uses: canonical/setup-lxd@8c6a87bfb56aa48f3fb9b830baa18562d8bfd4ee # v1
+        with:
+          channel: 5.21/stable
       - name: Prepare LXD
         working-directory: ${{ runner.temp }}
         run: |
