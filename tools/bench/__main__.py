@@ -85,6 +85,8 @@ class Bench:
 
     def application(self, works: Sequence[str], round_trips_ms: Sequence[float]) -> None:
         self._round_trips_ms = round_trips_ms
+        if workloads.LARGE_TRANSACTION in works and 0 not in round_trips_ms:
+            self.skipped[workloads.LARGE_TRANSACTION] = "it is only measured with --round-trip 0"
         plan = application.Plan(works, round_trips_ms, rounds=2 * self._rounds, seconds=0.5)
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
             self.skipped |= application.measure(self.note, Path(name), plan)

@@ -208,3 +208,15 @@ def test_multiples_of_psycopg_pair_the_rounds_of_one_round_trip(said: Said, tmp_
         "transaction of 50 statements, dbaccessor / psycopg": {"median": 0.4, "min": 0.3, "max": 0.5},
         "transaction of 50 statements, at 2 ms, dbaccessor / psycopg": {"median": 3, "min": 3, "max": 3},
     }
+
+
+@pytest.mark.parametrize(("round_trip_ms", "is_skipped"), [("0", False), ("2", True)])
+def test_large_transaction_is_reported_as_skipped_with_added_latency(
+    monkeypatch: pytest.MonkeyPatch, round_trip_ms: str, is_skipped: bool
+):
+    monkeypatch.setattr(application, "measure", lambda *_: {})
+
+    done = CliRunner().invoke(command.app, ["--drivers", "--work", "32 MiB", "--round-trip", round_trip_ms])
+
+    assert done.exit_code == 0
+    assert ("skipped one 32 MiB transaction" in done.output) == is_skipped
