@@ -147,7 +147,7 @@ class Story:
         resumed_at = self._waits.until_written_after(start_time)
         self._findings.scale_to_one_s = round(resumed_at - start_time, 2)
         self._record_pass(
-            "the survivor accepts writes on its own", f"{resumed_at - start_time:.1f} s after losing the other two"
+            "the survivor accepts writes", f"{resumed_at - start_time:.1f} s after the other two were removed by force"
         )
         self._waits.until_active(1, are_new=False)
         self._check(
