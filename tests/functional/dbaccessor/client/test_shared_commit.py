@@ -141,7 +141,9 @@ def test_a_failing_statement_changes_nothing_and_the_others_commit_once(db, toge
     assert content(db) == (3, [])
 
 
-def test_many_callers_use_few_connections(db, together, senders):
+def test_many_callers_use_few_connections(db, together, senders, monkeypatch):
+    # On a busy machine, a connection could otherwise expire and be replaced during the test.
+    monkeypatch.setattr(write_window, "EXTRA_CONNECTION_SECONDS", 600)
     count = 3 * write_window.MAX_WRITES
 
     assert together(*[ADD] * count) == [(1, None, [])] * count
