@@ -52,13 +52,15 @@ async def swap_in_vain(where: Database) -> int:
 @pytest.mark.long
 @pytest.mark.parametrize("question", [read, swap_in_vain])
 def test_leader_deposed_while_paused_serves_no_stale_read(tmp_path: Path, question):
-    async def one_round(cluster: Cluster, value: int) -> None:
+    async def one_round(cluster: Cluster, value: int) -> bool:
+        """Return whether the interrupted question got a result, which was then checked."""
         before, after, reader = database(cluster), database(cluster), database(cluster)
         with contextlib.closing(before), contextlib.closing(after), contextlib.closing(reader):
-            await stopped(cluster, value, before, after, reader)
+            has_result = await stopped(cluster, value, before, after, reader)
         await asyncio.to_thread(cluster.settled, 3)
+        return has_result
 
-    async def stopped(cluster: Cluster, value: int, before: Database, after: Database, reader: Database) -> None:
+    async def stopped(cluster: Cluster, value: int, before: Database, after: Database, reader: Database) -> bool:
         await write(before, value)
         assert await question(reader) == value  # From here on it has a connection to whoever leads.
         leader = cluster.leader(0)
@@ -75,9 +77,11 @@ def test_leader_deposed_while_paused_serves_no_stale_read(tmp_path: Path, questi
         try:
             assert await asked == value + 1
         except errors.Indefinite:
-            pass  # Honest as well: it may be asked again.
+            return False  # This is correct too, but shows nothing about stale reads.
+        return True
 
     with Cluster(tmp_path, block=61, mode=Mode.CHARM) as cluster:
         cluster.form(3)
-        for number in range(5):
-            asyncio.run(one_round(cluster, 10 * number))
+        has_results = [asyncio.run(one_round(cluster, 10 * number)) for number in range(5)]
+
+    assert any(has_results), "every round ended with Indefinite"
