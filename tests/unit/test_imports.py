@@ -122,6 +122,7 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "dbaccessor.support.majority",
         "dbaccessor.support.natural_order",
         "dbaccessor.support.sanitize",
+        "dbaccessor.support.status_line",
         "dbaccessor.status",
         "controller.unit.unix_http",
         "dbaccessor.state.backup_times",
