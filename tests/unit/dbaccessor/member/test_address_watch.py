@@ -405,6 +405,6 @@ def test_adopted_member_with_a_newer_log_forbids_a_forced_rebuild(play, tmp_path
         view = monitor.view(ClusterView(identity, Probe("", members)), "")
         plan = forced_rebuild.plan(view, frozenset(voters), force=True)
 
-        assert has_facts(plan, "controller d", "newer log") if is_refused else isinstance(plan, Reconfigure)
+        assert has_facts(str(plan), "controller d", "newer log") if is_refused else isinstance(plan, Reconfigure)
 
     play(story)
