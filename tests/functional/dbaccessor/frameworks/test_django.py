@@ -165,3 +165,26 @@ def test_old_test_database_is_deleted_only_after_confirmation(tmp_path):
     done = subprocess.run(line, capture_output=True, text=True, timeout=120)
 
     assert done.returncode == 0, done.stderr
+
+
+START = """
+import json, os, sys, django, dbaccessor.frameworks.django
+from django.conf import settings
+options = json.loads(sys.argv[1])
+settings.configure(DATABASES={"default": {"ENGINE": sys.argv[2], "OPTIONS": options}})
+django.setup()
+dbaccessor.frameworks.django.start()
+assert os.path.isdir(options["directory"]), "start() has not started the member"
+from django.db import connection
+assert connection.cursor().execute("SELECT max(2, 7)").fetchall() == [(7,)]
+"""
+
+
+@pytest.mark.parametrize("engine", ["dbaccessor.frameworks.django", "dbaccessor.frameworks.django.sqlite3"])
+def test_start_recognizes_each_engine_name(tmp_path, engine):
+    member = Members(tmp_path, count=1).arguments(0)
+    line = [*member_processes.SHELL, sys.executable, "-c", START, json.dumps(member), engine]
+
+    done = subprocess.run(line, capture_output=True, text=True, timeout=120)
+
+    assert done.returncode == 0, done.stderr
