@@ -21,7 +21,8 @@ from dbaccessor.frameworks.async_connection import ThreadedConnection
 from dbaccessor.sql import column_types, internal_tables
 
 # As with sqlite3, queries before a transaction's first write run outside it. SERIALIZABLE locks at the first query.
-_LEVELS: Final = ("READ COMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
+# READ UNCOMMITTED is the same as READ COMMITTED, as it is for a SQLite file without a shared cache.
+_LEVELS: Final = ("READ COMMITTED", "READ UNCOMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
 
 
 def _boolean(text: str) -> bool:

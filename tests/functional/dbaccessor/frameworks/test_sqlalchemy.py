@@ -95,7 +95,9 @@ def test_batch_mode_keeps_child_rows_or_is_refused(engine, url):
     assert count_items(engine) == 2
 
 
-@pytest.mark.parametrize(("level", "locks", "items"), [("SERIALIZABLE", True, 2), ("AUTOCOMMIT", False, 0)])
+@pytest.mark.parametrize(
+    ("level", "locks", "items"), [("SERIALIZABLE", True, 2), ("AUTOCOMMIT", False, 0), ("READ UNCOMMITTED", False, 2)]
+)
 def test_isolation_levels(engine, level, locks, items):
     with engine.connect().execution_options(isolation_level=level) as connection:
         connection.execute(sa.select(Item))
