@@ -91,7 +91,7 @@ def is_same(one: str | Path, other: Path) -> bool:
 
 
 def _has_data(path: Path) -> bool:
-    if not os.path.isfile(path) or not marker.has_other_content(path):  # noqa: PTH113  # It never raises.
+    if not os.path.isfile(path) or not marker.is_local_database(path):  # noqa: PTH113  # It never raises.
         return False
     try:
         return lists_anything(sqlite3.connect(f"{path.as_uri()}?mode=ro", uri=True))

@@ -30,6 +30,8 @@ REASON: Final = (
     " replace the file with the output of `dbaccessor export`"
 )
 _BYTES: Final = 1024
+_FILE_MODE: Final = 0o644
+_DIRECTORY_MODE: Final = 0o755
 _NOTE: Final = "README"
 _NOTE_TEXT: Final = (
     "This directory prevents SQLite from creating a local database at a path that dbaccessor.sqlite3.redirect has"
@@ -57,17 +59,24 @@ def has_other_content(path: Path) -> bool:
     return bool(size(path)) and not is_marker(path)
 
 
+def is_local_database(path: Path) -> bool:
+    """Return whether the file has other content, unless it could be a marker that this user may not read."""
+    return has_other_content(path) and (size(path) != _BYTES or os.access(path, os.R_OK, effective_ids=True))
+
+
 def is_blocked(path: Path) -> bool:
     return size(_wal_path(path) / _NOTE) is not None
 
 
 def place(path: Path) -> None:
     """Write the marker if the file is missing or empty."""
-    if not size(path):
+    if not (old_size := size(path)):
         content = _content()
         path.parent.mkdir(parents=True, exist_ok=True)
         _clear_journals(path)
-        with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT, 0o644), "wb") as file:
+        with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT, _FILE_MODE), "wb") as file:
+            if old_size is None:
+                _share(file.fileno(), _FILE_MODE)
             if not os.fstat(file.fileno()).st_size:
                 file.write(content)
     unblock(path)
@@ -77,7 +86,11 @@ def block(path: Path) -> None:
     """Leave the path without a file, but keep SQLite from creating a database there."""
     _clear_journals(path)
     _wal_path(path).mkdir(parents=True, exist_ok=True)
-    (_wal_path(path) / _NOTE).write_text(_NOTE_TEXT)
+    if not is_blocked(path):
+        _share(_wal_path(path), _DIRECTORY_MODE)
+        with (_wal_path(path) / _NOTE).open("w") as note:
+            _share(note.fileno(), _FILE_MODE)
+            note.write(_NOTE_TEXT)
     if not has_other_content(path):  # SQLite leaves an empty file when it fails.
         path.unlink(missing_ok=True)
 
@@ -123,6 +136,12 @@ def unblock(path: Path) -> None:
         with contextlib.suppress(FileNotFoundError):  # Another of the program's processes is doing the same.
             (_wal_path(path) / _NOTE).unlink()
             _wal_path(path).rmdir()
+
+
+def _share(file: Path | int, mode: int) -> None:
+    """Let all users read a file despite the umask, because root may run the program before the service's user does."""
+    with contextlib.suppress(OSError):  # Some file systems have no modes.
+        os.chmod(file, mode)  # noqa: PTH101
 
 
 def _clear_journals(path: Path) -> None:

@@ -33,7 +33,7 @@ class RedirectedPath:
         # Whether the program saw no file even though the database has tables, and has not changed any row since.
         self._is_misled = False
         self._stamp = _stamp(path)
-        self._has_own_file = marker.has_other_content(path)
+        self._has_own_file = marker.is_local_database(path)
         self._hold: marker.Hold | None = None
         self._pid = os.getpid()
         # Forked children share this byte, because in a server it may be only the workers that connect.
@@ -50,7 +50,7 @@ class RedirectedPath:
         with self._updating_marker():
             if marker.has_other_content(path):
                 marker.unblock(path)
-                if member_since is not None and path.stat().st_mtime > member_since:
+                if member_since is not None and marker.is_local_database(path) and path.stat().st_mtime > member_since:
                     self._warn_of_write()
             elif self._was_empty:
                 marker.place(path)
@@ -113,7 +113,7 @@ class RedirectedPath:
         """Warn if a local database at the path has changed since the last call."""
         if self._is_active and (stamp := _stamp(self._path)) != self._stamp:
             self._stamp = stamp
-            if marker.has_other_content(self._path):
+            if marker.is_local_database(self._path):
                 self._warn_of_write()
 
     def end(self) -> None:

@@ -1,6 +1,7 @@
 """`redirect` sends the named files to the cluster, and nothing else."""
 
 import contextlib
+import json
 import os
 import sqlite3
 import subprocess
@@ -16,6 +17,7 @@ from dbaccessor import dbapi
 from dbaccessor.sqlite3 import marker, redirect, redirection
 from dbaccessor.standalone import member_client
 from message_facts import with_facts
+from plugins import library_version
 
 SETUP = "DROP TABLE IF EXISTS spare; DROP TABLE IF EXISTS t; CREATE TABLE t (a)"
 
@@ -210,6 +212,39 @@ def test_a_write_to_the_file_between_two_runs_is_reported(caplog):
 
     with redirect("app.db", "data"):
         assert "writes that are not on the cluster" in caplog.text
+
+
+def test_all_users_can_read_what_guards_the_path_whatever_the_umask(empty):
+    Path("own.db").touch(mode=0o600)
+    umask = os.umask(0o077)
+    try:
+        marker.place(Path("own.db"))
+        with redirect("app.db", **empty):
+            modes = [Path(name).stat().st_mode & 0o777 for name in ("app.db-wal", "app.db-wal/README")]
+            run("app.db", "SELECT 1")
+            modes += [Path(name).stat().st_mode & 0o777 for name in ("app.db", "own.db")]
+    finally:
+        os.umask(umask)
+
+    assert modes == [0o755, 0o644, 0o644, 0o600]
+
+
+def test_an_unreadable_marker_is_not_mistaken_for_a_local_database(empty):
+    program = """
+import json, sqlite3, sys, dbaccessor.sqlite3
+with dbaccessor.sqlite3.redirect("app.db", **json.loads(sys.argv[1])):
+    print(sqlite3.connect("app.db").execute("SELECT count(*) FROM sqlite_master").fetchone()[0])
+"""
+    marker.place(Path("app.db"))
+    Path("app.db").chmod(0)
+    # Without these capabilities, file modes also apply to root.
+    restricted = ["setpriv", "--bounding-set=-dac_override,-dac_read_search"] if os.geteuid() == 0 else []
+    line = [*restricted, sys.executable, "-c", program, json.dumps(empty)]
+
+    done = subprocess.run(line, capture_output=True, text=True, timeout=60)
+
+    assert (done.stdout, library_version.without_warning(done.stderr)) == ("0\n", "")
+    assert Path("app.db").exists()
 
 
 def test_redirect_starts_the_member_without_waiting_for_the_others():
