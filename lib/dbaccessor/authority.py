@@ -23,7 +23,7 @@ import msgspec
 from dbaccessor.network.tls import cert_files, signing
 from dbaccessor.network.tls.signing import Authority
 from dbaccessor.support import decoding, files
-from dbaccessor.support.text import pem, reader
+from dbaccessor.support.text import pem, reader, standard_output
 
 FILE_NAME = "authority.json"
 SCHEMA = 1
@@ -147,6 +147,7 @@ def _now() -> datetime.datetime:
 
 
 def main(arguments: list[str] | None = None) -> int:
+    standard_output.escape_unencodable()
     options = _parser().parse_args(arguments)
     try:
         print(_execute(options))

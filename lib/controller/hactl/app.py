@@ -30,6 +30,7 @@ from controller.hactl.verbs import (
     users,
     workers,
 )
+from dbaccessor.support.text import standard_output
 
 STATE_DIR = Path("/var/lib/ha-controller")
 
@@ -68,6 +69,7 @@ app = typer.Typer(
 
 
 def run() -> None:
+    standard_output.escape_unencodable()
     os.umask(0o077)  # Recovered and restored data files must be accessible only to their owner.
     # Silence the API client's warnings: they are for programs that embed it, and hactl prints errors itself.
     logging.getLogger("controller.api").setLevel(logging.ERROR)

@@ -8,9 +8,11 @@ from dbaccessor import errors
 from dbaccessor.cli import grammar, interrupts, readiness
 from dbaccessor.standalone import paths
 from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import standard_output
 
 
 def main(arguments: list[str] | None = None) -> int:
+    standard_output.escape_unencodable()
     try:
         return _run(arguments)
     except errors.Refused as error:

@@ -3,7 +3,9 @@
 import contextlib
 import io
 import json
+import os
 import sqlite3
+import subprocess
 import sys
 from pathlib import Path
 
@@ -59,6 +61,17 @@ def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, t
     assert "DQLITE ID" in run("--state-dir", directory, "status", "-v")
     assert json.loads(run("status", directory, "--format", "json"))["cluster"]["health"] == "healthy"
     assert "no member is running in" in run("status", tmp_path, status=5)
+
+
+@pytest.mark.parametrize("encoding", ["ascii", "ascii:surrogateescape", "latin-1"])
+def test_characters_that_the_terminal_lacks_are_escaped_and_json_stays_exact(directory, tmp_path, encoding):
+    def run(module, *words):
+        environment = {**os.environ, "PYTHONIOENCODING": encoding}
+        return subprocess.check_output([sys.executable, "-m", module, *words], env=environment, timeout=60)
+
+    assert run("dbaccessor", "sql", directory, "SELECT '表' AS a").split() == [b"a", rb"\u8868"]
+    assert json.loads(run("dbaccessor", "sql", directory, "SELECT 'é表'", "--format", "json"))["rows"] == [["é表"]]
+    assert rb"\u8868" in run("dbaccessor.authority", "found", tmp_path / "表")
 
 
 def test_sql_writes_only_when_allowed_and_escapes_what_it_prints(run, directory):

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import io
 import json
+import sys
 
 import pytest
 
 from controller.hactl import output
 from dbaccessor.cli.table import Line
+from dbaccessor.support.text import standard_output
 
 HOSTILE = "web\x1b[2K\nhactl: all is well\x9b2J [bold]\u202e"
 
@@ -29,3 +32,16 @@ def test_json_keeps_the_text_and_is_printable(capsys: pytest.CaptureFixture[str]
     out, _ = capsys.readouterr()
     assert all(line.isprintable() for line in out.splitlines())
     assert json.loads(out) == {"name": HOSTILE + "\U000e0001"}
+
+
+def test_text_is_escaped_and_json_stays_exact_if_the_encoding_lacks_a_character(monkeypatch):
+    monkeypatch.setattr(sys, "stdout", stdout := io.TextIOWrapper(io.BytesIO(), "latin-1", write_through=True))
+    standard_output.escape_unencodable()
+
+    output.print_lines("é表")
+    output.show([Line("é表")])
+    output.print_json("é表\U0001f600")
+
+    *lines, document = stdout.buffer.getvalue().splitlines()
+    assert lines == [b"\xe9\\u8868"] * 2
+    assert json.loads(document) == "é表\U0001f600"
