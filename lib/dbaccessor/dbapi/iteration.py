@@ -16,9 +16,11 @@ import weakref
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from dbaccessor.support import fork_hooks
+
 # Cached, because a system call per row would take longer than everything else combined.
 _process_id = functools.cache(os.getpid)
-os.register_at_fork(after_in_child=_process_id.cache_clear)
+fork_hooks.HOOKS.register(_process_id.cache_clear)
 
 
 def method_calling(name: str) -> Callable[[Any], Any]:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-import os
 import socket
 import threading
 import time
@@ -19,6 +18,7 @@ from concurrent import futures
 from dataclasses import dataclass, field
 from typing import Final
 
+from dbaccessor.support import fork_hooks
 from dbaccessor.support.text import host_port
 from dbaccessor.support.text.host_port import HostPort
 
@@ -223,7 +223,7 @@ def _forget() -> None:
     _names.clear()
 
 
-os.register_at_fork(after_in_child=_forget)
+fork_hooks.HOOKS.register(_forget)
 
 
 def family(ip: str) -> socket.AddressFamily:

@@ -80,6 +80,9 @@ class ConnectionPool(Generic[_C]):
             while self._idle:
                 self._idle.pop().connection.close()
 
+    def idle_connections(self) -> list[forks.Connection]:
+        return [pooled.connection for pooled in self._idle.copy()]
+
     def _find_idle(self, key: _Key) -> PooledConnection[_C] | None:
         for pooled in self._idle:
             if pooled.key == key:

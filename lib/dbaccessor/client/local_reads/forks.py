@@ -3,7 +3,8 @@
 A child process does not inherit its parent's POSIX locks. But SQLite keeps one record of the locks for each file, and
 the child does inherit that. All its connections to the file, even new ones, would then rely on locks that it does not
 hold. So idle connections are closed before a fork, and the child closes those of open transactions. If a connection was
-in the middle of a statement, the child never reads locally.
+in the middle of a statement, the child never reads locally. After a fork that bypassed Python's hooks, the child also
+closes the idle connections, before it opens its first one.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ import os
 import weakref
 from collections.abc import Iterator
 from typing import Protocol
+
+from dbaccessor.support import fork_hooks
 
 
 class Connection(Protocol):
@@ -32,6 +35,9 @@ class Pool(Protocol):
 
     def close_idle(self) -> None: ...
 
+    def idle_connections(self) -> list[Connection]:
+        """Return the idle connections without locking the pool, whose lock a forked child may never get."""
+
 
 class ForkWatch:
     """Tracks all pools and connections in this process, and checks them at each fork."""
@@ -42,7 +48,8 @@ class ForkWatch:
         self.connections: weakref.WeakSet[Connection] = weakref.WeakSet()
         # This list has one item for each connection that is being opened. Unlike `+= 1`, `append` needs no lock.
         self._being_opened: list[None] = []
-        os.register_at_fork(before=self._close_idle_connections, after_in_child=self._check_inheritance)
+        os.register_at_fork(before=self._close_idle_connections)
+        fork_hooks.HOOKS.register(self._check_inheritance)
 
     @contextlib.contextmanager
     def opening_connection(self) -> Iterator[None]:
@@ -59,7 +66,9 @@ class ForkWatch:
 
     def _check_inheritance(self) -> None:
         inherited = [connection for connection in self.connections if connection.is_open]
-        if self._being_opened or not all(connection.is_between_statements for connection in inherited):
+        idle = [connection for pool in self.pools for connection in pool.idle_connections()]
+        is_unused = all(connection in idle or connection.is_between_statements for connection in inherited)
+        if self._being_opened or not is_unused:
             self.has_inherited_connection = True
         else:
             for connection in inherited:

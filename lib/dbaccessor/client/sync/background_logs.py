@@ -10,13 +10,13 @@ import _thread
 import collections
 import contextlib
 import logging
-import os
 import sys
 import threading
 import time
 from collections.abc import Iterator
 from typing import Final
 
+from dbaccessor.support import fork_hooks
 from dbaccessor.support.log_stream import DROPPED
 
 _MAX_RECORDS: Final = 10_000
@@ -106,4 +106,4 @@ def _reset_after_fork() -> None:
     _forwarder.clear()
 
 
-os.register_at_fork(after_in_child=_reset_after_fork)
+fork_hooks.HOOKS.register(_reset_after_fork)

@@ -20,6 +20,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.frameworks.matching import matcher, worst_case
 from dbaccessor.standalone.program import launching
+from dbaccessor.support import fork_hooks
 
 # The CPU time limit per value. A long value gets more, so that a pattern that does not backtrack never fails.
 MAX_SECONDS = 2.0
@@ -120,4 +121,4 @@ def _close_idle() -> None:
 
 _idle: list[_Child] = []
 atexit.register(_close_idle)
-os.register_at_fork(after_in_child=_close_idle)  # Two processes sharing a socket would mix up their responses.
+fork_hooks.HOOKS.register(_close_idle)  # Two processes sharing a socket would mix up their responses.

@@ -23,6 +23,7 @@ from dbaccessor.standalone.settings import Settings, check_database
 from dbaccessor.standalone.wait_warnings import WaitWarnings
 from dbaccessor.state.hint_socket import HasDatabase
 from dbaccessor.status import without_node_ids
+from dbaccessor.support import fork_hooks
 
 _PAUSE_SECONDS = 0.05
 _LOG_SECONDS = 2.0
@@ -139,6 +140,7 @@ def get(settings: Settings) -> Cluster:
     process = _this_process()
     with process.lock:
         if settings not in process.clusters:
+            fork_hooks.HOOKS.run_missed()
             if settings.address and any(s.address and s.directory == settings.directory for s in process.clusters):
                 raise errors.Refused(
                     f"this process is already running a member in {settings.directory} with different arguments"
@@ -167,7 +169,8 @@ def _leave_at_exit() -> None:
     try:
         if _this_process().clusters:
             background_logs.flush(_LOG_SECONDS)  # Our thread may be inside a handler that is about to be finalized.
-            exiting.finalize_database_users()
+            if not fork_hooks.HOOKS.has_dead_threads:
+                exiting.finalize_database_users()
         exiting.flush_standard_streams()
     finally:
         _close_all(shutdown_policy.afterwards())

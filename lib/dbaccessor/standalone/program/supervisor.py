@@ -26,6 +26,7 @@ from dbaccessor.standalone.messages import Ending, Goodbye, Hello, Log, Message,
 from dbaccessor.standalone.program import launching
 from dbaccessor.standalone.settings import Settings, pack
 from dbaccessor.state import directory_lock, socket_codec
+from dbaccessor.support import fork_hooks
 
 log = logging.getLogger(__name__)
 
@@ -210,9 +211,8 @@ class _ForkGuard:
     def __init__(self) -> None:
         self.lock = threading.RLock()
         self._streams: weakref.WeakSet[socket.socket] = weakref.WeakSet()
-        os.register_at_fork(
-            before=lambda: self.lock.acquire(), after_in_parent=lambda: self.lock.release(), after_in_child=self._close
-        )
+        os.register_at_fork(before=lambda: self.lock.acquire(), after_in_parent=lambda: self.lock.release())
+        fork_hooks.HOOKS.register(self._close)
 
     def withhold(self, stream: socket.socket) -> socket.socket:
         self._streams.add(stream)

@@ -183,6 +183,37 @@ else:
     assert finish(program) == "7"
 
 
+def test_worker_exits_normally_after_a_fork_that_bypasses_pythons_hooks(start):
+    """The crash that this guards against depends on what is left on the stacks of the parent's threads."""
+    code = """
+import ctypes
+connect().execute("CREATE TABLE t (a)")
+for _ in range(3):
+    if not (worker := ctypes.PyDLL(None).fork()):
+        sys.addaudithook(lambda event, _: event == "sys._current_frames" and print("inspects dead threads"))
+        connect().execute("INSERT INTO t VALUES (1)")
+        sys.exit()
+    print(os.waitpid(worker, 0)[1])
+print(connect().execute("SELECT count(*) FROM t").scalar())
+"""
+    assert finish(start(code, under=member_processes.SHELL)).split() == ["0", "0", "0", "3"]
+
+
+def test_finalizers_can_write_after_a_fork_that_bypasses_pythons_hooks_if_the_parent_had_no_threads(start):
+    code = """
+import ctypes, dbaccessor.sqlite3
+class Buffer:
+    def __del__(self):
+        self.db.execute("CREATE TABLE t AS SELECT 7")
+if not (worker := ctypes.PyDLL(None).fork()):
+    buffer = Buffer()
+    buffer.db = connect()
+    sys.exit()
+print(os.waitpid(worker, 0)[1], connect().execute("SELECT * FROM t").scalar())
+"""
+    assert finish(start(code, under=member_processes.SHELL)) == "0 7"
+
+
 def test_a_crashed_member_starts_again_and_the_program_learns_why(directory, caplog):
     db = dbaccessor.connect(directory, ADDRESS, autocommit=True, wait_seconds=60)
     db.execute("CREATE TABLE t AS SELECT 7")

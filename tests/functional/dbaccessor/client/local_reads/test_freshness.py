@@ -185,6 +185,37 @@ def test_django_shares_one_proof_per_request_even_after_a_fork(pair):
     assert said.startswith(b"this process was")
 
 
+FORK_WITHOUT_HOOKS = """
+import ctypes, json, os, sys, time, dbaccessor
+
+def read_locally():
+    db = dbaccessor.connect(**json.loads(sys.argv[1]))
+    deadline = time.monotonic() + 60
+    while not db._session.reader._pool.idle_connections():
+        assert time.monotonic() < deadline
+        db.execute("SELECT a FROM t").fetchall()
+    return db
+
+def has_lock():
+    with open("/proc/locks") as locks:
+        return any(" POSIX " in line and f" {os.getpid()} " in line for line in locks)
+
+parents = read_locally()
+assert has_lock()
+if not (child := ctypes.PyDLL(None).fork()):
+    own = read_locally()
+    print(has_lock(), flush=True)
+    os._exit(0)
+os.wait()
+"""
+
+
+def test_child_holds_its_own_replica_locks_after_a_fork_that_bypasses_pythons_hooks(pair):
+    line = [sys.executable, "-c", FORK_WITHOUT_HOOKS, json.dumps(pair.arguments)]
+
+    assert subprocess.check_output(line, timeout=100) == b"True\n"
+
+
 @pytest.mark.parametrize("pattern", [pytest.param("*", marks=pytest.mark.long), "*/*.sqlite-*"])
 def test_deleted_replica_serves_no_stale_read_and_is_rebuilt(three, pair, pattern):
     pair.remote.execute("UPDATE t SET a = 1")
