@@ -35,7 +35,7 @@ def steps():
 
 def wagtail(client):
     subprocess.run([Path(sys.executable).with_name("wagtail"), "start", "site1", "."], check=True, stdout=sys.stderr)
-    database = {"ENGINE": "dbaccessor.frameworks.django", "NAME": client["database"], "OPTIONS": client}
+    database = {"ENGINE": "dbaccessor.frameworks.django.sqlite3", "NAME": client["database"], "OPTIONS": client}
     with Path("site1/settings/dev.py").open("a") as settings:
         print(f"DATABASES = { ({'default': database})!r}", file=settings)
     os.environ["DJANGO_SETTINGS_MODULE"] = "site1.settings.dev"

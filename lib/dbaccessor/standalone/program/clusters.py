@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import sys
 import threading
@@ -17,13 +18,15 @@ from dbaccessor.client.sync import background_logs
 from dbaccessor.client.sync.client import Client
 from dbaccessor.standalone import member_client
 from dbaccessor.standalone.messages import ShutdownPolicy
-from dbaccessor.standalone.program import creation, exiting, shutdown_policy
+from dbaccessor.standalone.program import creation, exiting, servers, shutdown_policy
 from dbaccessor.standalone.program.supervisor import Supervisor
 from dbaccessor.standalone.settings import Settings, check_database
 from dbaccessor.standalone.wait_warnings import WaitWarnings
 from dbaccessor.state.hint_socket import HasDatabase
 from dbaccessor.status import without_node_ids
 from dbaccessor.support import fork_hooks
+
+log = logging.getLogger(__name__)
 
 _PAUSE_SECONDS = 0.05
 _LOG_SECONDS = 2.0
@@ -138,6 +141,8 @@ def get(settings: Settings) -> Cluster:
     """Return this process's Cluster for these settings. The first call starts it. Raises Refused."""
     refuse_during_shutdown()
     process = _this_process()
+    if settings not in process.clusters and (problem := servers.find_problem(starts_member=bool(settings.address))):
+        background_logs.watch(log).error("%s", problem)  # Not raised, because such a server often works anyway.
     with process.lock:
         if settings not in process.clusters:
             fork_hooks.HOOKS.run_missed()
