@@ -87,7 +87,9 @@ def block(path: Path) -> None:
     _clear_journals(path)
     _wal_path(path).mkdir(parents=True, exist_ok=True)
     if not is_blocked(path):
-        _share(_wal_path(path), _DIRECTORY_MODE)
+        directory = os.open(_wal_path(path), os.O_RDONLY | os.O_NOFOLLOW)  # Root must not change a link's target.
+        _share(directory, _DIRECTORY_MODE)
+        os.close(directory)
         with (_wal_path(path) / _NOTE).open("w") as note:
             _share(note.fileno(), _FILE_MODE)
             note.write(_NOTE_TEXT)
@@ -138,10 +140,10 @@ def unblock(path: Path) -> None:
             _wal_path(path).rmdir()
 
 
-def _share(file: Path | int, mode: int) -> None:
+def _share(descriptor: int, mode: int) -> None:
     """Let all users read a file despite the umask, because root may run the program before the service's user does."""
     with contextlib.suppress(OSError):  # Some file systems have no modes.
-        os.chmod(file, mode)  # noqa: PTH101
+        os.fchmod(descriptor, mode)
 
 
 def _clear_journals(path: Path) -> None:

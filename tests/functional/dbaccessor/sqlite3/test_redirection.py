@@ -229,6 +229,16 @@ def test_all_users_can_read_what_guards_the_path_whatever_the_umask(empty):
     assert modes == [0o755, 0o644, 0o644, 0o600]
 
 
+def test_blocking_a_path_never_changes_the_mode_of_a_linked_directory():
+    Path("private").mkdir(mode=0o700)
+    Path("app.db-wal").symlink_to("private")
+
+    with pytest.raises(OSError, match="symbolic link"):
+        marker.block(Path("app.db"))
+
+    assert Path("private").stat().st_mode & 0o777 == 0o700
+
+
 def test_an_unreadable_marker_is_not_mistaken_for_a_local_database(empty):
     program = """
 import json, sqlite3, sys, dbaccessor.sqlite3
