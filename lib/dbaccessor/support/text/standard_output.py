@@ -10,7 +10,8 @@ import sys
 
 def escape_unencodable() -> None:
     """Print a character that the encoding lacks as a backslash escape, as Python already does on stderr."""
-    if isinstance(sys.stdout, io.TextIOWrapper) and not _is_utf8():
+    # In the C locales, Python prints a file name that is not UTF-8 unchanged, and cannot fail.
+    if isinstance(sys.stdout, io.TextIOWrapper) and not (_is_utf8() and sys.stdout.errors == "surrogateescape"):
         sys.stdout.reconfigure(errors="backslashreplace")
 
 

@@ -74,6 +74,13 @@ def test_characters_that_the_terminal_lacks_are_escaped_and_json_stays_exact(dir
     assert rb"\u8868" in run("dbaccessor.authority", "found", tmp_path / "表")
 
 
+@pytest.mark.parametrize(("handler", "name"), [("strict", rb"\udcff"), ("surrogateescape", b"\xff")])
+def test_a_file_name_that_is_not_utf8_is_printed(tmp_path, handler, name):
+    line = [sys.executable, "-m", "dbaccessor.authority", "found", tmp_path / "\udcff"]
+
+    assert name in subprocess.check_output(line, env={**os.environ, "PYTHONIOENCODING": f"utf-8:{handler}"}, timeout=60)
+
+
 def test_sql_writes_only_when_allowed_and_escapes_what_it_prints(run, directory):
     script = "CREATE TABLE t (a, b); INSERT INTO t VALUES (char(27) || '[2J', x'00'), (NULL, 9e999)"
     assert "add --write" in run("sql", directory, script, status=1)
