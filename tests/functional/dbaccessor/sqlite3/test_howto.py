@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 import dbaccessor
+from dbaccessor.sqlite3 import marker
 from plugins import member_processes
 
 ROOT = Path(__file__).parents[4]
@@ -121,3 +122,23 @@ if count < 3:
 
     assert "dbaccessor" in done.stdout, done.stderr
     assert (tmp_path / "starts").read_text() == "xx"
+
+
+@pytest.mark.long
+def test_sitecustomize_redirects_a_process_that_the_program_starts(tmp_path):
+    save_programs("docs/how-to", tmp_path)
+    module = tmp_path / "sitecustomize.py"
+    module.write_text(module.read_text().replace("/srv/wiki", str(tmp_path)))
+    child = "import sqlite3; sqlite3.connect('wiki.db').execute('CREATE TABLE t AS SELECT 7')"
+    program = f"""
+import sqlite3, subprocess, sys
+subprocess.run([sys.executable, "-c", {child!r}], check=True)
+print(sqlite3.connect("wiki.db").execute("SELECT * FROM t").fetchall())
+"""
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(tmp_path), str(ROOT / "lib")])}
+    line = [*member_processes.SHELL, sys.executable, "-c", program]
+
+    done = subprocess.run(line, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=90)
+
+    assert done.stdout == "[(7,)]\n", done.stderr
+    assert marker.is_marker(tmp_path / "wiki.db")
