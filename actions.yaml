@@ -199,7 +199,7 @@ drop-database:
   description: |
     Permanently delete an application's database and free its memory on all units. The action is refused if a relation
     is using the database. If it is interrupted, run it again. Run it on the leader unit (controller/leader). If an
-    existing and a missing database have the same name, the action only forgets the missing one.
+    existing and a missing database have the same name, the action can only forget the missing one.
   params:
     database:
       type: string
@@ -207,7 +207,7 @@ drop-database:
     confirm:
       type: string
       default: ""
-      description: The database name, repeated as confirmation.
+      description: The database name, repeated as confirmation, or `missing:NAME` to forget such a missing database.
   required: [database]
   additionalProperties: false
 recover-cluster:

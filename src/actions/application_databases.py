@@ -23,6 +23,8 @@ from controller.unit.failure import Failure, InDoubt
 
 # A unit changes this key in its peer databag to trigger a hook on the leader unit. The value is never read.
 _RESTORED_KEY = "restored-database"
+# Forgetting has its own confirmation, so that repeating the action cannot delete the existing database.
+_FORGET_PREFIX = "missing:"
 
 
 class Listed(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -60,9 +62,11 @@ class DatabaseActions(ops.Object):
                 for record in db_records
                 if record.state != "dropped"
             ]
+            dropping = {record.name for record in db_records if record.state == "dropping"}
             rows += [
                 _build_row(record, "missing", 0, limit, [])
                 for record in databases.read_missing(self._charm, db_records)
+                if record.name not in dropping
             ]
             event.set_results(results.listing("databases", rows, _format_row))
 
@@ -116,8 +120,10 @@ class DatabaseActions(ops.Object):
                 raise Failure(
                     f"{error}. No other database was changed. If list-databases shows {name}, drop it"
                 ) from error
+            outcome = f"{name} is a copy of {restored.note}"
             if receiver is not None and restored.known_as not in ("", receiver.known_as):
-                receiver = None  # The database had another owner at the time of the backup.
+                outcome += f", which belonged to {restored.known_as}"
+                receiver = None
             application = "APPLICATION" if receiver is None else receiver.owner.partition("@")[0]
             hand_over = f"hand-over-database database={name} application={application}"
             request = (receiver or restored).request
@@ -127,7 +133,7 @@ class DatabaseActions(ops.Object):
             event.set_results(
                 {
                     "database": name,
-                    "done": f"{name} is a copy of {restored.note}",
+                    "done": outcome,
                     "next": f"juju run {self._charm.app.name}/leader {hand_over}",
                 }
             )
@@ -144,7 +150,7 @@ class DatabaseActions(ops.Object):
             self._require_leadership("drop-database")
             db_records = records.read()
             missing = databases.read_missing(self._charm, db_records)
-            if params.database in _names(db_records) & _names(missing):
+            if params.confirm.startswith(_FORGET_PREFIX) or params.database in _shared_names(db_records, missing):
                 outcome = self._forget_missing(params, db_records, missing)
             else:
                 outcome = self._delete(params, db_records, missing)
@@ -156,16 +162,20 @@ class DatabaseActions(ops.Object):
     ) -> str:
         """Forget a missing database, and keep the existing one of the same name. Return the outcome."""
         name = params.database
+        if name not in _shared_names(db_records, missing):
+            raise Failure(f"nothing was changed, because {name} is not both existing and missing: see list-databases")
         subject = f"the missing {name} of {_find_record(missing, name).owner}"
-        if params.confirm != name:
-            raise Failure(f"this forgets {subject}, and keeps the existing {name}: to proceed, add confirm={name}")
+        if params.confirm != (confirmation := f"{_FORGET_PREFIX}{name}"):
+            raise Failure(
+                f"this forgets {subject}, and keeps the existing {name}: to proceed, use confirm={confirmation}"
+            )
         still_missing = [record for record in missing if record.name != name]
         remembered.write(self._charm, ownership.remember(still_missing, db_records))
-        return f"{subject} was forgotten. The existing {name} was kept, and another drop-database would delete it"
+        return f"{subject} was forgotten. The existing {name} was kept"
 
     def _delete(self, params: parameters.DropDatabase, db_records: Sequence[Record], missing: Sequence[Record]) -> str:
         """Delete an existing database, or the record of a missing one. Return the outcome."""
-        record = _find_record([*db_records, *missing], params.database)
+        record = _find_record([*missing, *db_records], params.database)
         self._require_unused(record.name, db_records)
         if params.confirm != record.name:
             raise Failure(f"this deletes all data in {record.name}: to proceed, add confirm={record.name}")
@@ -214,7 +224,7 @@ class DatabaseActions(ops.Object):
         """
         db_records = records.read()
         missing = databases.read_missing(self._charm, db_records)
-        if database in _names(db_records) & _names(missing):
+        if database in _shared_names(db_records, missing):
             return None
         record = last_successor({entry.name: entry for entry in (*db_records, *missing)}, database)
         related = {relation.app.name for relation in self.model.relations[client_relation.ENDPOINT]}
@@ -243,6 +253,11 @@ class DatabaseActions(ops.Object):
 
 def _names(db_records: Sequence[Record]) -> set[str]:
     return {record.name for record in db_records if record.state != "dropped"}
+
+
+def _shared_names(db_records: Sequence[Record], missing: Sequence[Record]) -> set[str]:
+    """Return the names of both an existing and a missing database. An interrupted drop only looks like that."""
+    return _names([record for record in db_records if record.state != "dropping"]) & _names(missing)
 
 
 def _find_record(db_records: Sequence[Record], name: str) -> Record:

@@ -263,13 +263,25 @@ def test_a_missing_database_whose_name_has_another_owner_is_listed_and_forgotten
         ("blog", "ready", is_blog_related, True),
         ("shop", "missing", False, False),
     ]
-    assert has_facts(model.refusal("drop-database", database="app-blog"), "forgets", "shop", "keeps")
+    refusal = model.refusal("drop-database", database="app-blog", confirm="app-blog")
+    assert has_facts(refusal, "forgets", "shop", "keeps", "confirm=missing:app-blog")
 
-    model.run("drop-database", database="app-blog", confirm="app-blog")
+    model.run("drop-database", database="app-blog", confirm="missing:app-blog")
+    assert "nothing was changed" in model.refusal("drop-database", database="app-blog", confirm="missing:app-blog")
 
     assert (model.records["app-blog"].owner, model.records["app-blog"].state) == ("blog", "ready")
     assert model.told(STORE) == "app-store"
     assert "missing" not in model.run("list-databases")["databases"]
+
+
+def test_a_drop_that_was_killed_before_juju_saved_its_changes_can_be_repeated(model):
+    model.relate(without=[SHOP])
+    model.records["app-shop"] = Record(name="app-shop", state="dropping")
+    assert "missing" not in model.run("list-databases")["databases"]
+
+    model.run("drop-database", database="app-shop", confirm="app-shop")
+
+    assert model.records["app-shop"].state == "dropped"
 
 
 def test_the_next_command_without_a_receiver_fits_any_application(model, tmp_path):
