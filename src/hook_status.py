@@ -56,12 +56,12 @@ class HookStatus:
         """Return the unit status, or None if this hook sets none.
 
         It has the highest level of all statuses, and starts with the most serious message. Among equals, the first one
-        wins. If that message has a lower level, the reason for the highest level follows it.
+        wins. The first reason for the highest level follows, unless it is that message.
         """
         if not self._statuses:
             return None
         _, worst = min(self._statuses, key=lambda entry: (entry[0], _LEVELS.index(entry[1].name)))
-        _, highest = min(self._statuses, key=lambda entry: (_LEVELS.index(entry[1].name), entry[0]))
+        _, highest = min(self._statuses, key=lambda entry: _LEVELS.index(entry[1].name))
         return highest if highest is worst else type(highest)(f"{worst.message}; {highest.message}")
 
     def report_disk_errors(self) -> _DiskErrorGuard:
@@ -88,5 +88,5 @@ class _DiskErrorGuard:
         if status is None:
             return False
         logger.error("%s", status.message)
-        self.hook.add(status)
+        self.hook.add(status, Severity.STOPS_WRITES)
         return True

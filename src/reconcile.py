@@ -192,7 +192,7 @@ class Reconciler:
         """Return the address to publish, and report binding and management space problems in the status."""
         match facts.network.choice:
             case bind_address.Ambiguous() | bind_address.NoneLocal() as choice:
-                self.status.add(ops.BlockedStatus(choice.reason(self._charm.app.name)))
+                self.status.add(ops.BlockedStatus(choice.reason(self._charm.app.name)), Severity.STOPS_WRITES)
             case bind_address.Missing() as choice:
                 self.status.add(ops.WaitingStatus(choice.reason))
             case None:
@@ -292,7 +292,7 @@ class Reconciler:
         except systemd.SystemdError as error:
             logger.error("%s", error)
             problem = f"{workload.SERVICE} failed to start: see `journalctl -u {workload.SERVICE}`"
-            self.status.add(ops.BlockedStatus(problem))
+            self.status.add(ops.BlockedStatus(problem), Severity.STOPS_WRITES)
             return False
 
     def _start_leaving_member_and_wait(self) -> None:

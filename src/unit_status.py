@@ -111,7 +111,12 @@ def application_status(
         cluster = status.cluster
         if cluster is not None and cluster.advice.startswith(NOT_HA) and len(units) >= VOTERS:
             app_status = type(app_status)(app_status.message.replace(cluster.advice, GROWING))
-    return type(app_status)("; ".join(filter(None, (data_loss, _append(app_status.message, *notes)))))
+    message = _append(app_status.message, *notes)
+    if data_loss and not isinstance(app_status, ops.ActiveStatus):
+        # Leave room for the current problem, which a restore would not solve.
+        loss, _, remedy = data_loss.partition("; ")
+        return type(app_status)(f"{loss} ({_POINTER}); {message}; for the lost data, {remedy}")
+    return type(app_status)("; ".join(filter(None, (data_loss, message))))
 
 
 def data_loss_note(previous: PreviousCluster | None, status: Status | None, today: datetime.date) -> str | None:
@@ -123,8 +128,8 @@ def data_loss_note(previous: PreviousCluster | None, status: Status | None, toda
     if previous is None or epoch > 1 or today - previous.ended > _LOSS_NOTE_DURATION:
         return None
     return (
-        f"data lost: new, empty cluster since {previous.ended}; restore a backup, or deploy a new application with the"
-        " old storage"
+        f"data lost: new, empty cluster since {previous.ended}; deploy a new application with the old storage, or"
+        " restore a backup"
     )
 
 

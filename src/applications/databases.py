@@ -254,7 +254,8 @@ def _assign_databases(
                     _ensure_credential(charm, relation, requester, decision.name, accesses)
                 else:
                     severity = Severity.LOST_DATA if isinstance(decision, Missing) else Severity.STOPS_WRITES
-                    status.add(ops.BlockedStatus(_explain_wait(decision, requester, stored, charm.app.name)), severity)
+                    reason = _explain_wait(decision, requester, stored, missing, charm.app.name)
+                    status.add(ops.BlockedStatus(reason), severity)
             except (Failure, ops.ModelError) as error:
                 problems[relation] = error
         if requests.requesters:
@@ -265,7 +266,11 @@ def _assign_databases(
 
 
 def _explain_wait(
-    decision: Duplicate | Uncertain | Missing, requester: Requester, stored: Mapping[str, Record], app_name: str
+    decision: Duplicate | Uncertain | Missing,
+    requester: Requester,
+    stored: Mapping[str, Record],
+    missing: Sequence[Record],
+    app_name: str,
 ) -> str:
     """Return the status message for a requester that gets no database, with the remedy."""
     if isinstance(decision, Duplicate):
@@ -282,6 +287,8 @@ def _explain_wait(
         )
     likeliest = decision.databases[0]
     precondition = "" if stored[likeliest].is_whole else f"when the restore of {likeliest} has finished, "
+    if any(record.name == likeliest for record in missing):
+        precondition = f"it now holds {stored[likeliest].known_as}'s data; if that is right, {precondition}"
     return (
         f"{requester.title} may be the owner of {' or '.join(decision.databases[:3])}: {precondition}{command}"
         f" database={likeliest}, or database={NEW}"

@@ -34,8 +34,8 @@ class Rank(enum.IntEnum):
     MEMBER_FAULT = enum.auto()
     WILL_STOP_WRITES = enum.auto()
     WORKLOAD_FAULT = enum.auto()
-    NOT_HA = enum.auto()
     PRECAUTION = enum.auto()
+    NOT_HA = enum.auto()
     ZONES = enum.auto()
     WARNING = enum.auto()
     NOTE = enum.auto()
@@ -155,7 +155,7 @@ CLUSTER_STATES = {
 }
 NEARLY_FULL = {"name": "app-inventory", "size-bytes": 900 << 20, "limit-bytes": 1024 << 20}
 OTHER_CONDITIONS = {
-    "lost cluster": Condition(Rank.LOST_DATA, app=("empty cluster", "restore a backup", "storage")),
+    "lost cluster": Condition(Rank.LOST_DATA, app=("empty cluster", "storage", "restore a backup")),
     "data put aside": Condition(Rank.LOST_DATA, unit=("/var/lib/ha-controller/aside", "writes", "move it")),
     "invalid option": Condition(Rank.BLOCKS_THE_UNIT, unit=("application-database-mib", "5120")),
     "nearly full": Condition(
@@ -174,7 +174,9 @@ LESSER_CONDITIONS = tuple(name for name, condition in OTHER_CONDITIONS.items() i
 COMBINATIONS = [(), *((name,) for name in OTHER_CONDITIONS), LESSER_CONDITIONS, tuple(OTHER_CONDITIONS)]
 
 
-def run_hook(machine: Machine, cluster_state: Condition, names: tuple[str, ...]) -> testing.State:
+def run_hook(
+    machine: Machine, cluster_state: Condition, names: tuple[str, ...], addresses: tuple[str, ...] = ("10.0.0.4/24",)
+) -> testing.State:
     machine.controllerd.serve(members=3)
     document: dict[str, Any] = machine.controllerd.status
     for condition in (cluster_state, *(OTHER_CONDITIONS[name] for name in names)):
@@ -193,7 +195,7 @@ def run_hook(machine: Machine, cluster_state: Condition, names: tuple[str, ...])
     today = datetime.datetime.now(datetime.UTC).date()
     app = dataclasses.replace(FOUNDED, previous=PreviousCluster("1a2b3c4d", today) if "lost cluster" in names else None)
     config = {"application-database-mib": 0} if "invalid option" in names else {}
-    given = dataclasses.replace(state(relation(app, OWN), "10.0.0.4/24", config=config), secrets={SECRET})
+    given = dataclasses.replace(state(relation(app, OWN), *addresses, config=config), secrets={SECRET})
     with machine.controllerd:
         return machine.run(machine.context.on.update_status(), given)
 
@@ -217,6 +219,8 @@ def test_most_serious_fact_and_its_remedy_are_visible(
     # Notes belong to the status of an active node, which a blocked unit shows only during a stall.
     has_notes = unit_level == "active" or "stall" in cluster_state.cluster
     others = [OTHER_CONDITIONS[name] for name in names if name != "data put aside" or has_notes]
+    if "lost cluster" in names and app_level != "active":
+        others = [Condition(Rank.LOST_DATA, app=("empty cluster", "--format=yaml")), *others]
     conditions = sorted([*others, cluster_state], key=lambda condition: condition.rank)
     for status, facts in (
         (out.unit_status, next((condition.unit for condition in conditions if condition.unit), ("nodes",))),
@@ -231,7 +235,27 @@ def test_data_put_aside_does_not_hide_the_last_backup(machine: Machine):
     assert has_facts(visible(machine, out.unit_status.message), "aside", "3/3 nodes", "last backup", "UTC")
 
 
-def test_unit_that_is_blocked_during_an_outage_also_says_why(machine: Machine):
-    out = run_hook(machine, CLUSTER_STATES["split"], ("invalid option",))
+@pytest.mark.parametrize(("outage", "fact"), [("split", "rival epochs"), ("two down", "no quorum")])
+def test_unit_that_is_blocked_during_an_outage_also_says_why(machine: Machine, outage: str, fact: str):
+    out = run_hook(machine, CLUSTER_STATES[outage], ("invalid option",))
 
-    assert has_facts(out.unit_status.message, "rival epochs", "application-database-mib")
+    assert has_facts(out.unit_status.message, fact, "application-database-mib")
+
+
+def test_binding_that_may_have_caused_an_outage_comes_before_it(machine: Machine):
+    out = run_hook(machine, CLUSTER_STATES["two down"], (), addresses=("10.0.1.4/24", "10.0.9.4/24"))
+
+    assert has_facts(visible(machine, out.unit_status.message), "juju bind")
+
+
+def test_lost_data_does_not_hide_an_outage(machine: Machine):
+    out = run_hook(machine, CLUSTER_STATES["two down"], ("lost cluster",))
+
+    assert has_facts(visible(machine, out.app_status.message), "data lost", "--format=yaml", "no quorum")
+    assert has_facts(out.app_status.message, "revive", "old storage", "restore a backup")
+
+
+def test_dropped_machines_are_visible_while_one_member_is_left(machine: Machine):
+    out = run_hook(machine, CLUSTER_STATES["one member"], ("dropped",))
+
+    assert has_facts(visible(machine, out.app_status.message), "keep their machines off", "hactl status", "not HA")

@@ -106,11 +106,11 @@ def _describe_cluster(status: Status, cluster: Cluster) -> str:
     if cluster.health != "healthy" and has_fault:
         fault = _fit(_join(not_ha, f"{cluster.health}: {_describe_problem(cluster)}"))
         if cluster.advice in (JOB_ADVICE, PROVIDER_ADVICE):  # The database itself is healthy.
-            return _join(full, fault, roles, margin, dropped)
-        return _join(fault, full, roles, margin, dropped)
+            return _join(full, fault, dropped, roles, margin)
+        return _join(fault, full, dropped, roles, margin)
     if cluster.ha:
         return _join(full, roles, margin, dropped, cluster.advice)
-    return _join(full, roles, not_ha, cluster.advice, dropped)
+    return _join(full, dropped, roles, not_ha, cluster.advice)
 
 
 def _fit(text: str, used: int = 0) -> str:
