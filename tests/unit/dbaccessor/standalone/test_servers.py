@@ -1,4 +1,4 @@
-"""Which uWSGI configurations are reported. `tox -e programs` runs a real uWSGI."""
+"""Which server configurations are reported. `tox -e programs` runs a real uWSGI."""
 
 import os
 import sys
@@ -40,3 +40,12 @@ def test_a_programs_own_uwsgi_module_is_ignored(monkeypatch):
     monkeypatch.setitem(sys.modules, "uwsgi", types.ModuleType("uwsgi"))
 
     assert servers.find_problem(starts_member=True) is None
+
+
+@pytest.mark.parametrize("group", ["", "example.com|/shop"])
+def test_mod_wsgi_subinterpreter_names_the_directive_that_works(monkeypatch, group):
+    monkeypatch.setitem(sys.modules, "mod_wsgi", types.SimpleNamespace(application_group=group))
+
+    problem = servers.find_problem(starts_member=False)
+
+    assert has_facts(problem, "WSGIApplicationGroup", "GLOBAL") if group else problem is None
