@@ -16,6 +16,7 @@ import fcntl
 import logging
 import os
 import sqlite3
+import stat
 import time
 import weakref
 from pathlib import Path
@@ -143,7 +144,7 @@ def unblock(path: Path) -> None:
 def _share(descriptor: int, mode: int) -> None:
     """Let all users read a file despite the umask, because root may run the program before the service's user does."""
     with contextlib.suppress(OSError):  # Some file systems have no modes.
-        os.fchmod(descriptor, mode)
+        os.fchmod(descriptor, stat.S_IMODE(os.fstat(descriptor).st_mode) | mode)
 
 
 def _clear_journals(path: Path) -> None:

@@ -214,9 +214,10 @@ def test_a_write_to_the_file_between_two_runs_is_reported(caplog):
         assert "writes that are not on the cluster" in caplog.text
 
 
-def test_all_users_can_read_what_guards_the_path_whatever_the_umask(empty):
+@pytest.mark.parametrize(("mask", "group_write"), [(0o077, 0), (0o002, 0o020)], ids=["077", "002"])
+def test_all_users_can_read_what_guards_the_path_whatever_the_umask(empty, mask, group_write):
     Path("own.db").touch(mode=0o600)
-    umask = os.umask(0o077)
+    umask = os.umask(mask)
     try:
         marker.place(Path("own.db"))
         with redirect("app.db", **empty):
@@ -226,7 +227,7 @@ def test_all_users_can_read_what_guards_the_path_whatever_the_umask(empty):
     finally:
         os.umask(umask)
 
-    assert modes == [0o755, 0o644, 0o644, 0o600]
+    assert modes == [0o755 | group_write, 0o644 | group_write, 0o644, 0o600]
 
 
 def test_blocking_a_path_never_changes_the_mode_of_a_linked_directory():
