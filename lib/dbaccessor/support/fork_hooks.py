@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable
+from pathlib import Path
 
 
 class _Hooks:
@@ -22,10 +23,13 @@ class _Hooks:
         self._resets.append(reset)
         os.register_at_fork(after_in_child=reset)
 
-    def run_missed(self) -> None:
-        """Call the functions if a fork has bypassed them. The caller must keep other threads out of the library."""
+    def run_missed(self, *, parent_had_threads: bool) -> None:
+        """Call the functions if a fork has bypassed them. The caller must keep other threads out of the library.
+
+        Set `parent_had_threads` if that is certain, because a new thread can take a dead one's place in `threading`.
+        """
         if self._pid != os.getpid():
-            self.has_dead_threads |= threading.active_count() > 1
+            self.has_dead_threads |= parent_had_threads or any(map(_is_dead, threading.enumerate()))
             for reset in self._resets:
                 reset()
             self._pid = os.getpid()
@@ -33,6 +37,13 @@ class _Hooks:
     def _note_fork(self) -> None:
         self._pid = os.getpid()
         self.has_dead_threads = False
+
+
+def _is_dead(thread: threading.Thread) -> bool:
+    """Return whether this is one of the parent's threads. The main thread has survived under a new id."""
+    if thread is threading.main_thread() or isinstance(thread, threading._DummyThread) or thread.native_id is None:
+        return False
+    return not Path(f"/proc/self/task/{thread.native_id}").exists()
 
 
 HOOKS = _Hooks()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 import os
 import sys
 import threading
@@ -25,8 +24,6 @@ from dbaccessor.standalone.wait_warnings import WaitWarnings
 from dbaccessor.state.hint_socket import HasDatabase
 from dbaccessor.status import without_node_ids
 from dbaccessor.support import fork_hooks
-
-log = logging.getLogger(__name__)
 
 _PAUSE_SECONDS = 0.05
 _LOG_SECONDS = 2.0
@@ -142,10 +139,12 @@ def get(settings: Settings) -> Cluster:
     refuse_during_shutdown()
     process = _this_process()
     if settings not in process.clusters and (problem := servers.find_problem(starts_member=bool(settings.address))):
-        background_logs.watch(log).error("%s", problem)  # Not raised, because such a server often works anyway.
+        # Not raised, because such a server often works anyway. Not logged, because it may fork inside a handler.
+        with contextlib.suppress(OSError, ValueError):
+            print(f"dbaccessor: {problem}", file=sys.__stderr__, flush=True)
     with process.lock:
         if settings not in process.clusters:
-            fork_hooks.HOOKS.run_missed()
+            fork_hooks.HOOKS.run_missed(parent_had_threads=any(other.clusters for other in _processes.values()))
             if settings.address and any(s.address and s.directory == settings.directory for s in process.clusters):
                 raise errors.Refused(
                     f"this process is already running a member in {settings.directory} with different arguments"

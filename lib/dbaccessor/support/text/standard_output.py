@@ -10,7 +10,7 @@ import sys
 
 def escape_unencodable() -> None:
     """Print a character that the encoding lacks as a backslash escape, as Python already does on stderr."""
-    # In the C locales, Python prints a file name that is not UTF-8 unchanged, and cannot fail.
+    # UTF-8 with surrogateescape, the default in the C locales, cannot fail, and prints any file name unchanged.
     if isinstance(sys.stdout, io.TextIOWrapper) and not (_is_utf8() and sys.stdout.errors == "surrogateescape"):
         sys.stdout.reconfigure(errors="backslashreplace")
 

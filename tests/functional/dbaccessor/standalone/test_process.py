@@ -206,6 +206,8 @@ class Buffer:
     def __del__(self):
         self.db.execute("CREATE TABLE t AS SELECT 7")
 if not (worker := ctypes.PyDLL(None).fork()):
+    import threading
+    threading.Thread(target=threading.Event().wait, daemon=True).start()
     buffer = Buffer()
     buffer.db = connect()
     sys.exit()
