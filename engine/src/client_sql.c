@@ -119,6 +119,7 @@ static void check_deferred(sqlite3_context *context, int count, sqlite3_value **
 	(void)count, (void)arguments;
 	forget_rowid(sqlite3_user_data(context)); /* The next statement is another caller's. */
 	if (dbaccessor_violates_deferred_keys(sqlite3_context_db_handle(context))) {
+		/* Clients of other versions match this text, so never reword it. */
 		sqlite3_result_error(context, "FOREIGN KEY constraint failed", -1);
 	}
 }

@@ -54,6 +54,7 @@ static void take_inputs(sqlite3_context *context, sqlite3_value *inputs, int64_t
 	const void *data = sqlite3_value_blob(inputs);
 
 	if (!inputs_wait_for(latest_time)) {
+		/* Clients of other versions match this text, so never reword it. */
 		sqlite3_result_error(context, "the leader's clock was set back, or the program's clock runs too fast",
 				     -1);
 	} else if (inputs_play(sqlite3_context_db_handle(context), data, sqlite3_value_bytes(inputs)) != SQLITE_OK) {
