@@ -1,6 +1,5 @@
 """Which server configurations are reported. `tox -e programs` runs a real uWSGI."""
 
-import os
 import sys
 import types
 
@@ -9,13 +8,14 @@ import pytest
 from dbaccessor.standalone.program import servers
 from message_facts import has_facts
 
-OTHER_PID = os.getpid() + 1
+OWN_PID = 100
+OTHER_PID = 200
 
 
 @pytest.mark.parametrize(
     ("master", "worker", "processes", "has_threads", "starts_member", "symptom"),
     [
-        pytest.param(os.getpid(), 0, 1, 1, False, "may hang", id="in the master"),
+        pytest.param(OWN_PID, 0, 1, 1, False, "may hang", id="in the master"),
         pytest.param(0, 0, 2, 1, False, "may hang", id="before the fork, without a master"),
         pytest.param(OTHER_PID, 1, 2, 0, True, "crashed member", id="a member without threads"),
         pytest.param(OTHER_PID, 1, 2, 0, False, None, id="a client without threads"),
@@ -30,6 +30,7 @@ def test_uwsgi_problem_names_the_options_that_work(
         masterpid=lambda: master, worker_id=lambda: worker, numproc=processes, has_threads=has_threads
     )
     monkeypatch.setitem(sys.modules, "uwsgi", uwsgi)
+    monkeypatch.setattr(servers, "os", types.SimpleNamespace(getpid=lambda: OWN_PID))
 
     problem = servers.find_problem(starts_member=starts_member)
 
