@@ -327,6 +327,7 @@ def main(arguments: list[str] | None = None) -> int:
         options.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         library = native.load()
         watchdog.enable()
+        watchdog.limit_crash_reports()
         kernel_aio.require()
         udf_loader.load_for_applications()
         with directory_lock.sole_owner(options.state_dir):

@@ -45,15 +45,16 @@ _timer: CpuTimer | None = None
 
 
 def enable() -> None:
-    """Allow the watchdog to kill this process. Call this only in a process that is dedicated to its member.
-
-    If `faulthandler` is enabled by now, a crash report that blocks on stderr no longer prevents the exit.
-    """
+    """Allow the watchdog to kill this process. Call this only in a process that is dedicated to its member."""
     global _timer
     try:
         _timer = _timer or CpuTimer(_STUCK_EVENT_LOOP)
     except OSError as error:
         log.warning("this member is running without a watchdog because no CPU timer is available: %s", error)
+
+
+def limit_crash_reports() -> None:
+    """Exit even if a stack dump blocks on stderr. Call this after enabling `faulthandler` and the watchdog."""
     library = native.load()
     if library.has("dbaccessor_limit_crash_report"):
         for number in _REPORTED_SIGNALS:

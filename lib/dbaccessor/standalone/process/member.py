@@ -232,6 +232,7 @@ class Member:
         self._wait_reason = ""
         process.prepare()
         watchdog.enable()
+        watchdog.limit_crash_reports()
         while True:
             renamed = await self._run_until_renamed()
             if Store(self._state_dir).is_blank():
