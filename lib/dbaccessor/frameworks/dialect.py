@@ -157,7 +157,10 @@ class Dialect(SQLiteDialect):
         return _LEVELS
 
     def get_isolation_level(self, dbapi_connection: Any) -> Any:
-        return "SERIALIZABLE" if self.get_driver_connection(dbapi_connection).serializable else "READ COMMITTED"
+        connection = self.get_driver_connection(dbapi_connection)
+        if connection.serializable:
+            return "SERIALIZABLE"
+        return "READ UNCOMMITTED" if getattr(connection, "_allows_dirty_reads", False) else "READ COMMITTED"
 
     def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
         connection = self.get_driver_connection(dbapi_connection)
@@ -166,6 +169,7 @@ class Dialect(SQLiteDialect):
         else:
             connection.autocommit = level == "AUTOCOMMIT" or dbapi.LEGACY_TRANSACTION_CONTROL
         connection.serializable = level == "SERIALIZABLE"
+        connection._allows_dirty_reads = level == "READ UNCOMMITTED"  # This only affects `get_isolation_level`.
 
     def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
         return bool(self.get_driver_connection(dbapi_conn).commits_each_write)

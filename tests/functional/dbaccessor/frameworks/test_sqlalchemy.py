@@ -107,6 +107,17 @@ def test_isolation_levels(engine, level, locks, items):
     assert count_items(engine) == items
 
 
+@pytest.mark.parametrize("option", ["", "&like_sqlite3=true"])
+def test_read_uncommitted_is_reported_until_the_connection_is_returned(url, option):
+    engine = sa.create_engine(url + option)
+
+    with engine.connect().execution_options(isolation_level="READ UNCOMMITTED") as connection:
+        assert connection.get_isolation_level() == "READ UNCOMMITTED"
+    with engine.connect() as connection:
+        assert connection.get_isolation_level() == "READ COMMITTED"
+    engine.dispose()
+
+
 def is_locked(empty):
     try:
         dbaccessor.connect(**empty, timeout=0.2, autocommit=True).execute("DELETE FROM item WHERE false")
