@@ -73,7 +73,7 @@ def why_no_answer(directory: Path, error: Exception) -> str:
         return f"the member in {directory} is running, but the request failed ({error}): try again"
     return (
         f"the member in {directory} is running but not responding: check whether its process is paused or its disk"
-        " hangs. If it does not recover, kill it with SIGKILL, and start it again"
+        " is hung. If it does not recover, kill it with SIGKILL, and start it again"
     )
 
 

@@ -30,5 +30,5 @@ def _state_from_status(directory: Path) -> State:
     except PermissionError:
         return State(waits_for=f"run this command as the user that owns {directory}")
     except (OSError, msgspec.DecodeError):
-        return State(waits_for=f"no member is responding in {directory}")
+        return State(waits_for=f"no member is responding in {directory}: `dbaccessor status` shows why")
     return State.of(status)
