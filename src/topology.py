@@ -154,7 +154,7 @@ def explain_incomplete_view(view: View) -> str | None:
     if unseen_units := natural_order.sort(view.goal.alive - view.units.keys()):
         # A new leader unit sees its peers one at a time, including those that have long been members.
         if new_units := [unit for unit in unseen_units if not _is_member(unit, view)]:
-            return f"{', '.join(new_units)} not in the relation yet"
+            return f"not in the relation yet: {', '.join(new_units)}"
         return "the leader unit is still discovering its peers"
     if newer_units := natural_order.sort(unit for unit, bag in view.units.items() if bag.schema > SCHEMA):
         return f"{', '.join(newer_units)} uses a newer schema: refresh this unit"

@@ -70,6 +70,7 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
             if drain_reason
             else last_copy.waiting_status(view, leaderless_seconds=max(0.0, now - leaderless_since))
         )
+        status = unit_status.with_pointer(status)
         if status != last_status:
             logger.info("unit status: %s", status.message)
             charm.unit.status = last_status = status  # Juju shows this immediately.

@@ -103,7 +103,9 @@ def waiting_status(view: View, leaderless_seconds: float) -> ops.StatusBase:
         status_class = ops.WaitingStatus
         reason = f"this unit {view.refusal or 'is leaving the cluster'}"
     else:
-        units = ", ".join(natural_order.sort(view.goal.alive - {view.unit}))
+        staying_units = natural_order.sort(view.goal.alive - {view.unit})
+        # A longer list would push the remedy out of `juju status`.
+        units = ", ".join(staying_units) if len(staying_units) <= 2 else "a new unit"
         status_class = ops.WaitingStatus
         reason = f"waiting for {units} to join; if that fails, add another unit"
     return status_class(f"may hold the last copy of the data: {reason}")

@@ -90,7 +90,7 @@ def test_pending_unit_does_not_delay_the_address_of_a_visible_one():
     assert proposal.app.addresses == {**FOUNDED.addresses, "2": U2.address}
     assert proposal.app.units == {**FOUNDED.units, "2": "c/2"}
     assert proposal.app.generation == FOUNDED.generation + 1
-    assert proposal.incomplete_view_reason == "c/3 not in the relation yet"
+    assert proposal.incomplete_view_reason == "not in the relation yet: c/3"
 
 
 def test_new_generation_names_a_pending_unit_because_it_may_have_joined_early():
@@ -189,7 +189,7 @@ def test_pending_unit_alone_causes_no_new_generation():
     proposal = propose(FOUNDED, U0, U1, alive=["c/0", "c/3"], dying=["c/1"])
 
     assert proposal.app == FOUNDED
-    assert proposal.incomplete_view_reason == "c/3 not in the relation yet"
+    assert proposal.incomplete_view_reason == "not in the relation yet: c/3"
 
 
 def test_new_unit_may_take_the_address_of_a_dying_unit():

@@ -237,3 +237,9 @@ def test_no_later_hook_waits_once_relation_broken_released_the_unit(machine: Mac
 
     assert not machine.systemd.running
     assert out.unit_status.message.startswith(f"data kept in {machine.state_dir}.removed-")
+
+
+def test_remedy_fits_while_three_replacements_are_joining():
+    status = last_copy.waiting_status(view("345", node("0")), leaderless_seconds=0)
+
+    assert has_facts(status.message[:120], "last copy", "to join", "add another unit")
