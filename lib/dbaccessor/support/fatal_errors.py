@@ -3,7 +3,8 @@
 Without memory, a new thread can die before it reports its start, and `Thread.start` then waits forever. An event loop
 can lose a callback in the same way, and with it whichever task was waiting.
 
-Only `exit_now` has an effect until `enable` is called, so a user's program is never exited.
+`watch_loop` and `exit_within` do nothing until `enable` is called, so code that also runs in a user's program may call
+them. `exit_now` always exits.
 """
 
 from __future__ import annotations
@@ -61,7 +62,10 @@ def exit_within(seconds: float) -> None:
 
 
 def exit_now(reason: str) -> NoReturn:
-    """Exit with status 1 and a message on stderr. A `connect` member's log would only be forwarded by its loop."""
+    """Exit with status 1 and a message on stderr.
+
+    The message is not logged, because a `connect` member forwards its log from the event loop, which may be stuck.
+    """
     try:
         signal.alarm(_MESSAGE_SECONDS)  # stderr may be a file on a disk that hangs.
         sys.stderr.write(f"{reason}\n")

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 DROPPED: Final = "%d log lines were dropped because the log was not being read"
 MAX_QUEUED_BYTES: Final = 1 << 20
-# A write waits this long for a descriptor that is reported as writable. Later writes don't wait until it completes.
+# How long a write waits for the thread. After a timeout, no write waits again until the queue is empty.
 _WRITE_SECONDS: Final = 0.25
 _EXIT_SECONDS: Final = 2.0
 
