@@ -46,6 +46,10 @@ def runner(cluster, name, *, other_than=None):
     return int(steps(cluster, name)[-1][1])
 
 
+def responding(cluster, *, on):
+    return {int(member["controller-id"]) for member in cluster.status(on)["cluster"]["members"] if member["answers"]}
+
+
 def assert_one_process_at_a_time_and_no_slot_twice(cluster):
     for name in ("steady", "ticker"):
         pids = [pid for pid, _ in itertools.groupby(step[0] for step in steps(cluster, name))]
@@ -77,6 +81,8 @@ def test_jobs_and_commands_work_despite_a_frozen_and_a_stopped_controller(three)
     third = runner(three, "steady", other_than=second)
 
     other = 3 - second - third
+    # `move-job` picks its target from the last poll of the peers, which may precede the stop.
+    three.wait(lambda: responding(three, on=third) == {third, other}, "the stop is noticed")
     assert three.ask("move-job", "steady", on=third)["jobs"][0]["holder"] == str(other)
     assert runner(three, "steady") == other
     assert three.ask("pause-job", "steady", on=third)["jobs"][0]["state"] == "paused"
