@@ -112,11 +112,12 @@ def test_node_survives_clients_that_disconnect_during_a_response(nodes: InProces
 
     async def play(connection: Connection) -> None:
         before.update(asyncio.get_running_loop()._selector.get_map())
-        numbers = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x+1 FROM c WHERE x<200000)"
+        # This must outlast the longest deadline on a fast machine, and stay below the limit on a result's size.
+        numbers = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x+1 FROM c WHERE x<4000000)"
         async with nodes.connect(0) as other:
             await other.open_database("data")
             with pytest.raises(errors.NotReady, match="no response within"):
-                await other.query(f"{numbers} SELECT x, 'some text to fill a page' FROM c", deadline_seconds=patience)
+                await other.query(f"{numbers} SELECT x FROM c", deadline_seconds=patience)
             assert not other.usable
         await connection.execute("CREATE TABLE t(a)")
         await until(all_closed, "the node ending the connection that was left")
