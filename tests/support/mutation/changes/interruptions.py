@@ -6,6 +6,7 @@ _LAST_POINTS = (
     "tests/functional/dbaccessor/client/test_interruptions.py::test_an_exception_at_the_last_points_of_a_file"
 )
 _CONNECTION = "tests/functional/dbaccessor/dbapi/test_connection.py"
+_WAIT_QUEUE = "tests/unit/dbaccessor/client/sync/test_wait_queue.py"
 
 CHANGES = (
     Change(
@@ -30,6 +31,6 @@ CHANGES = (
         "the thread that has asked last gets the write lock first",
         "dbaccessor.client.sync.wait_queue:WaitQueue._front",
         "lambda self: [place for place in self._places.copy() if place.occupied.locked()][-1:]",
-        f"{_CONNECTION}::test_threads_get_the_write_lock_in_the_order_in_which_they_ask",
+        f"{_WAIT_QUEUE}::test_only_the_first_thread_has_the_only_turn_after_the_queue_has_narrowed",
     ),
 )

@@ -18,7 +18,7 @@ CHANGES = (
     Change(
         "a command changes the members behind the back of an earlier version",
         "dbaccessor.standalone.process.membership_plan:plan",
-        "lambda request, facts: original(request, Facts(**{**vars(facts), 'earlier': frozenset()}))",
+        "lambda request, facts: original(request, Facts(**{**vars(facts), 'outdated': frozenset()}))",
         _REFUSED,
     ),
     Change(
