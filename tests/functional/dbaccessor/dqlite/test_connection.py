@@ -112,7 +112,7 @@ def test_node_survives_clients_that_disconnect_during_a_response(nodes: InProces
 
     async def play(connection: Connection) -> None:
         before.update(asyncio.get_running_loop()._selector.get_map())
-        # This must outlast the longest deadline on a fast machine, and stay below the limit on a result's size.
+        # Enough rows that even a fast machine misses every deadline, but too few to exceed MAX_RESULT_BYTES.
         numbers = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x+1 FROM c WHERE x<4000000)"
         async with nodes.connect(0) as other:
             await other.open_database("data")

@@ -31,6 +31,6 @@ CHANGES = (
         "the thread that has asked last gets the write lock first",
         "dbaccessor.client.sync.wait_queue:WaitQueue._front",
         "lambda self: [place for place in self._places.copy() if place.occupied.locked()][-1:]",
-        f"{_WAIT_QUEUE}::test_only_the_first_thread_has_the_only_turn_after_the_queue_has_narrowed",
+        f"{_WAIT_QUEUE}::test_places_get_their_turn_in_the_order_in_which_they_joined",
     ),
 )
