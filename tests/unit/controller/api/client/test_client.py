@@ -3,81 +3,26 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import random
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 import filelock
 import pytest
 
+from clusters.api_client import PACE, Cluster, play
 from clusters.apiserver import Served
-from controller.api import connection, messages, passwords, registration
+from controller.api import connection, messages
 from controller.api.client.client import Client, ClientError, Denied, NotNow, Unavailable, Untrusted
-from controller.api.client.entries import Account, Entry
-from controller.api.client.store import LOCK, Store, StoreError, Unknown
+from controller.api.client.entries import Account
+from controller.api.client.store import LOCK, Store, Unknown
 from controller.api.connection import ConnectionEnded
 from controller.api.dial import Pace
 from controller.api.messages import RPCError
-from controller.api.registration import BadRegistration, Registration
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
-from fakes.fake_domain import UUID, servers
 from message_facts import has_facts, with_facts
 from samples.certificate_authority import TestAuthority
-
-PACE = Pace(interval=2.0, attempt=3.0, total=9.0)
-
-
-class Cluster:
-    """Three controllers of one cluster, and a store that knows it as prod."""
-
-    def __init__(self, root: Path) -> None:
-        first = Served(root)
-        self.all = [first, *(Served(root, controller_id=str(n), like=first) for n in (1, 2))]
-        self.ca_cert = first.ca_cert
-        self.store = Store(root / "data")
-
-    async def start(self) -> None:
-        for served in self.all:
-            served.fakes.users.give("admin", "pw")
-            await served.start()
-        self.addresses = [str(served.address) for served in self.all]
-        self.publish(self.addresses)
-
-    def publish(self, addresses: list[str]) -> None:
-        for served in self.all:
-            served.fakes.addresses.clients = servers(*[[a] for a in addresses])
-
-    def know(self, *endpoints: str, epoch: Epoch | None = None, password: str = "pw", ca_cert: str = "") -> None:
-        entry = Entry(UUID, endpoints or tuple(self.addresses), ca_cert or self.ca_cert, epoch or Epoch(0, ""))
-        self.store.add("prod", entry, Account("admin", password))
-
-    def endpoints(self) -> list[str]:
-        return list(self.store.find("prod").entry.api_endpoints)
-
-    async def connect(self, **told: object) -> Client:
-        return await Client.connect(self.store, "prod", pace=PACE, **told)  # type: ignore[arg-type]
-
-
-@contextlib.asynccontextmanager
-async def running(root: Path) -> AsyncIterator[Cluster]:
-    cluster = Cluster(root)
-    await cluster.start()
-    try:
-        yield cluster
-    finally:
-        for served in cluster.all:
-            await served.stop()
-
-
-def play(root: Path, story: Callable[[Cluster], Awaitable[None]]) -> None:
-    async def run() -> None:
-        async with running(root) as cluster:
-            await story(cluster)
-
-    asyncio.run(run())
 
 
 def test_last_good_address_is_always_dialled_first(tmp_path: Path):
@@ -385,97 +330,5 @@ def test_locked_store_does_not_prevent_a_login(tmp_path: Path, caplog: pytest.Lo
                 await client.call("Pinger", 1, "Ping")
         assert "cannot update the client store" in caplog.text
         assert cluster.endpoints() == cluster.addresses[:1]
-
-    play(tmp_path, story)
-
-
-def test_unwritable_store_does_not_use_up_the_registration(tmp_path: Path):
-    async def story(cluster: Cluster) -> None:
-        secret = passwords.new_secret()
-        users = cluster.all[0].fakes.users
-        await users.open_registration("admin", passwords.hash_secret(secret), 60)
-        told = Registration(
-            user="admin",
-            secret=secret,
-            controller_name="prod",
-            controller_uuid=UUID,
-            ca_cert=cluster.ca_cert,
-            addresses=(cluster.addresses[0],),
-        )
-        text = registration.render(told)
-        (tmp_path / "hers" / LOCK).mkdir(parents=True)  # It can be read, and not written.
-        with pytest.raises(StoreError, match="cannot be updated"):
-            await Client.register(Store(tmp_path / "hers"), text, "new", pace=PACE)
-        async with await Client.register(cluster.store, text, "new", pace=PACE):
-            pass
-
-    play(tmp_path, story)
-
-
-def test_register_skips_a_controller_without_a_leader(tmp_path: Path):
-    async def story(cluster: Cluster) -> None:
-        secret = passwords.new_secret()
-
-        async def register(user: str, *_: str) -> bool:
-            raise errors.NotReady("there is no leader")
-
-        for served in cluster.all[:2]:  # They are on the wrong side of a cut.
-            served.fakes.users.register = register  # type: ignore[method-assign]
-        users = cluster.all[2].fakes.users
-        await users.open_registration("admin", passwords.hash_secret(secret), 60)
-        cluster.all[0].fakes.users.give("admin", "new")
-        told = Registration(
-            user="admin",
-            secret=secret,
-            controller_name="prod",
-            controller_uuid=UUID,
-            ca_cert=cluster.ca_cert,
-            addresses=tuple(cluster.addresses),
-        )
-        async with await Client.register(cluster.store, registration.render(told), "new", pace=PACE) as client:
-            await client.call("Pinger", 1, "Ping")
-        assert users.known["admin"].password_hash is not None
-
-        cluster.all[2].fakes.users.register = register  # type: ignore[method-assign]
-        with pytest.raises(NotNow) as raised:
-            await Client.register(cluster.store, registration.render(told), "new", pace=PACE)
-        assert all(f"{a}: the controllers are temporarily unavailable" in str(raised.value) for a in cluster.addresses)
-
-    play(tmp_path, story)
-
-
-def test_register_sets_the_password_and_stores_the_cluster_once(tmp_path: Path):
-    async def story(cluster: Cluster) -> None:
-        secret = passwords.new_secret()
-        for served in cluster.all:
-            served.fakes.users = cluster.all[0].fakes.users
-        users = cluster.all[0].fakes.users
-        await users.open_registration("admin", passwords.hash_secret(secret), 60)
-        told = Registration(
-            user="admin",
-            secret=secret,
-            controller_name="ha-controller",
-            controller_uuid=UUID,
-            ca_cert=cluster.ca_cert,
-            addresses=("127.0.0.1:1", cluster.addresses[0]),
-        )
-        text = registration.render(told)
-        cluster.store.add("taken", Entry("another", (), ""), Account("admin"))
-        with pytest.raises(StoreError, match="choose a different name"):
-            await Client.register(cluster.store, text, "new", name="taken", pace=PACE)
-        with pytest.raises(BadRegistration):
-            await Client.register(cluster.store, text[:-9], "new", pace=PACE)
-        with pytest.raises(Denied, match="empty"):
-            await Client.register(cluster.store, text, "", pace=PACE)
-        async with await Client.register(cluster.store, text, "new", name="prod", pace=PACE) as client:
-            await client.call("Pinger", 1, "Ping")
-        known = cluster.store.find()
-        assert (known.name, known.account) == ("prod", Account("admin", "new"))
-        assert known.entry.api_endpoints[0] == cluster.addresses[0]
-        assert set(known.entry.api_endpoints) == set(cluster.addresses)
-        with pytest.raises(Denied, match="not valid"):
-            await Client.register(cluster.store, text, "other", name="prod", pace=PACE)
-        async with await cluster.connect():
-            pass
 
     play(tmp_path, story)
