@@ -45,8 +45,8 @@ class Cluster:
     def endpoints(self) -> list[str]:
         return list(self.store.find("prod").entry.api_endpoints)
 
-    async def connect(self, **told: object) -> Client:
-        return await Client.connect(self.store, "prod", pace=PACE, **told)  # type: ignore[arg-type]
+    async def connect(self, **options: object) -> Client:
+        return await Client.connect(self.store, "prod", pace=PACE, **options)  # type: ignore[arg-type]
 
 
 @contextlib.asynccontextmanager

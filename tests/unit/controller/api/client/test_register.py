@@ -16,20 +16,25 @@ from dbaccessor import errors
 from fakes.fake_domain import UUID
 
 
+async def open_registration(cluster, users, addresses, controller_name="prod"):
+    """Open a registration for admin in `users`, and return its registration string."""
+    secret = passwords.new_secret()
+    await users.open_registration("admin", passwords.hash_secret(secret), 60)
+    invitation = Registration(
+        user="admin",
+        secret=secret,
+        controller_name=controller_name,
+        controller_uuid=UUID,
+        ca_cert=cluster.ca_cert,
+        addresses=tuple(addresses),
+    )
+    return registration.render(invitation)
+
+
 def test_unwritable_store_does_not_use_up_the_registration(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
-        secret = passwords.new_secret()
         users = cluster.all[0].fakes.users
-        await users.open_registration("admin", passwords.hash_secret(secret), 60)
-        told = Registration(
-            user="admin",
-            secret=secret,
-            controller_name="prod",
-            controller_uuid=UUID,
-            ca_cert=cluster.ca_cert,
-            addresses=(cluster.addresses[0],),
-        )
-        text = registration.render(told)
+        text = await open_registration(cluster, users, [cluster.addresses[0]])
         (tmp_path / "hers" / LOCK).mkdir(parents=True)  # It can be read, and not written.
         with pytest.raises(StoreError, match="cannot be updated"):
             await Client.register(Store(tmp_path / "hers"), text, "new", pace=PACE)
@@ -41,31 +46,21 @@ def test_unwritable_store_does_not_use_up_the_registration(tmp_path: Path):
 
 def test_register_skips_a_controller_without_a_leader(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
-        secret = passwords.new_secret()
-
         async def register(user: str, *_: str) -> bool:
             raise errors.NotReady("there is no leader")
 
         for served in cluster.all[:2]:  # They are on the wrong side of a cut.
             served.fakes.users.register = register  # type: ignore[method-assign]
         users = cluster.all[2].fakes.users
-        await users.open_registration("admin", passwords.hash_secret(secret), 60)
+        text = await open_registration(cluster, users, cluster.addresses)
         cluster.all[0].fakes.users.give("admin", "new")
-        told = Registration(
-            user="admin",
-            secret=secret,
-            controller_name="prod",
-            controller_uuid=UUID,
-            ca_cert=cluster.ca_cert,
-            addresses=tuple(cluster.addresses),
-        )
-        async with await Client.register(cluster.store, registration.render(told), "new", pace=PACE) as client:
+        async with await Client.register(cluster.store, text, "new", pace=PACE) as client:
             await client.call("Pinger", 1, "Ping")
         assert users.known["admin"].password_hash is not None
 
         cluster.all[2].fakes.users.register = register  # type: ignore[method-assign]
         with pytest.raises(NotNow) as raised:
-            await Client.register(cluster.store, registration.render(told), "new", pace=PACE)
+            await Client.register(cluster.store, text, "new", pace=PACE)
         assert all(f"{a}: the controllers are temporarily unavailable" in str(raised.value) for a in cluster.addresses)
 
     play(tmp_path, story)
@@ -73,20 +68,10 @@ def test_register_skips_a_controller_without_a_leader(tmp_path: Path):
 
 def test_register_sets_the_password_and_stores_the_cluster_once(tmp_path: Path):
     async def story(cluster: Cluster) -> None:
-        secret = passwords.new_secret()
         for served in cluster.all:
             served.fakes.users = cluster.all[0].fakes.users
         users = cluster.all[0].fakes.users
-        await users.open_registration("admin", passwords.hash_secret(secret), 60)
-        told = Registration(
-            user="admin",
-            secret=secret,
-            controller_name="ha-controller",
-            controller_uuid=UUID,
-            ca_cert=cluster.ca_cert,
-            addresses=("127.0.0.1:1", cluster.addresses[0]),
-        )
-        text = registration.render(told)
+        text = await open_registration(cluster, users, ["127.0.0.1:1", cluster.addresses[0]], "ha-controller")
         cluster.store.add("taken", Entry("another", (), ""), Account("admin"))
         with pytest.raises(StoreError, match="choose a different name"):
             await Client.register(cluster.store, text, "new", name="taken", pace=PACE)
