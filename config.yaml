@@ -83,7 +83,7 @@ options:
     default: 7
     description: |
       The number of scheduled backups to keep on each unit and in the S3 bucket (1 to 1000). Backups made with the
-      `create-backup` action don't count towards this limit and are never deleted.
+      `create-backup` action don't count towards this limit and never expire.
   job-settings:
     type: string
     default: ""

@@ -276,10 +276,14 @@ def identity(folder: Path | None = None) -> Identity:
     return Identity()
 
 
+def members() -> Members:
+    """Return what the local node has recorded about the members. It is empty if the file is missing or unreadable."""
+    try:
+        return msgspec.json.decode((paths.STATE_DIR / _MEMBERS_FILE).read_bytes(), type=Members)
+    except (OSError, msgspec.DecodeError):
+        return Members()
+
+
 def _read_member_ids() -> frozenset[str]:
     """Return the ids of the controllers that the local node has seen as members, and has not dropped."""
-    try:
-        members = msgspec.json.decode((paths.STATE_DIR / _MEMBERS_FILE).read_bytes(), type=Members)
-    except (OSError, msgspec.DecodeError):
-        return frozenset()
-    return frozenset(member.controller_id for member in members.known if member.role and not member.dropped)
+    return frozenset(member.controller_id for member in members().known if member.role and not member.dropped)

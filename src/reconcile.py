@@ -86,11 +86,13 @@ class Reconciler:
 
         Pass the peer relation during its relation-broken hook, in which the model no longer lists it.
         """
+        lost_backups = None
         if paths.UNIT_FILE.exists():
             self._unit.status = handover.LEAVING  # Set it now, because leaving can take a minute.
             handover.leave(self._charm, relation, self._start_leaving_member_and_wait)
             workload.stop()
-        self.status.replace(ops.MaintenanceStatus("controllerd stopped"))
+            lost_backups = handover.hand_over_backups(self._charm, relation)
+        self.status.replace(ops.MaintenanceStatus(lost_backups or "controllerd stopped"))
 
     def remove(self) -> None:
         schedule.remove()

@@ -7,6 +7,7 @@ it on purpose (`controller.unit.hold`). After a boot, controllerd may have to wa
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import logging
 import os
@@ -55,6 +56,8 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
     """
     paths.STATE_DIR.mkdir(mode=0o700, parents=True, exist_ok=True)
     paths.STATE_DIR.chmod(0o700)
+    with contextlib.suppress(OSError):  # Trouble with a separate backup disk must not keep controllerd from starting.
+        paths.BACKUPS.mkdir(mode=0o700, exist_ok=True)
     environment = _build_environment(charm_dir)
     code = code_digest(charm_dir, options.restart_key)
     hactl = _render(
@@ -77,6 +80,7 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
         data_dir=paths.STATE_DIR.resolve(),
         start_permit=paths.START_PERMIT,
         log_level=options.log_level,
+        backups_dir=paths.BACKUPS,
         jobs_dir=paths.JOBS_DIR,
         jobs_socket=paths.JOBS_SOCKET,
         jobs_socket_unit=services.SOCKET,
@@ -84,6 +88,7 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
         environment={
             **environment,
             "PYTHONUNBUFFERED": "1",
+            "HA_CONTROLLER_BACKUPS": str(paths.BACKUPS),
             # This digest changes with the code, and with each option that needs a restart. The changed unit file then
             # makes a restart due.
             "HA_CONTROLLER_CODE": code,

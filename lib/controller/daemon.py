@@ -122,6 +122,8 @@ class Daemon:
     def _create_node(self, start_permit: Path | None) -> None:
         self._notifier = Notifier(shlex.split(os.environ.get("HA_CONTROLLER_NOTIFY", "")))
         self._node = Node(self._state_dir, start_permit, self._notifier.ask, self._workers_status)
+        if backups := os.environ.get("HA_CONTROLLER_BACKUPS"):
+            self._node.receive_backups(Path(backups))
         self._drain = Drain(self._state_dir, self._jobs, lambda: self._node.worker.charm_hooks.notify())
 
     def _create_routes(self, library: native.Library) -> None:

@@ -16,7 +16,7 @@ from typing import Any
 
 from controller import schema
 from controller.engine import Getter, Manifold, Missing, Worker
-from controller.unit import hold
+from controller.unit import backup_transfer, hold
 from dbaccessor import errors
 from dbaccessor.epoch import Epoch
 from dbaccessor.member import worker as db_worker
@@ -49,6 +49,15 @@ class Node:
         self.databases = Databases(self.worker)
         self.restarts = False  # Whether controllerd will restart automatically after it has stopped.
         self._started = False
+
+    def receive_backups(self, directory: Path) -> None:
+        """Store the backups of leaving units in this directory."""
+
+        def is_member() -> bool:
+            identity = self.worker.identity
+            return identity is not None and identity.state != "left"
+
+        self.worker.parts.proxy.receive_backup = backup_transfer.Receiver(directory, is_member).serve
 
     async def run(self) -> None:
         """Run the node until cancelled. After any error that this raises, the process must be restarted."""

@@ -158,5 +158,15 @@ def _lock_directory() -> Iterator[None]:
         yield
 
 
+def local_files() -> list[Path]:
+    """Return the backups on this unit, including those that an operator has named. Manual and newer ones come first."""
+
+    def rank(path: Path) -> tuple[bool, str]:
+        name = names.parse(path.name)
+        return name is None or not name.scheduled, path.name
+
+    return sorted(filter(Path.is_file, paths.BACKUPS.glob("[!.]*.tar*")), key=rank, reverse=True)
+
+
 def _local_sizes() -> dict[str, int]:
     return {path.name: path.stat().st_size for path in paths.BACKUPS.glob("*.tar")}

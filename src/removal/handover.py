@@ -20,6 +20,7 @@ import db_cluster
 import hook_facts
 import paths
 import unit_status
+from backup import archives
 from controller.unit import hold
 from jobs import runs
 from removal import last_copy
@@ -78,6 +79,22 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         if drain_reason is None and now >= deadline:
             raise RemovalBlocked(f"{charm.unit.name} {status.message}")
         time.sleep(POLL_SECONDS)
+
+
+def hand_over_backups(charm: ops.CharmBase, relation: ops.Relation | None) -> str | None:
+    """Copy this unit's backups to the units that stay. Return a note about those that could not be copied, or None."""
+    if not (files := archives.local_files()):
+        return None
+    # Imported lazily because it loads asyncio and the TLS code, which other hooks don't need.
+    from removal import backups
+
+    charm.unit.status = ops.MaintenanceStatus("copying this unit's backups to the units that stay")
+    view = last_copy.View(charm.unit.name, hook_facts.goal_state(), _read_app_bag(charm, relation), None)
+    if not (remaining := backups.hand_over(charm.unit.name, files, view.staying_units)):
+        return None
+    note = f"backups not copied to another unit, and lost with this machine: {', '.join(f.name for f in remaining)}"
+    logger.error("%s", note)
+    return note
 
 
 def _read_view(unit: str, app: db_cluster.AppBag, refusal: str | None) -> last_copy.View:

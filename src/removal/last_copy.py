@@ -47,11 +47,15 @@ class View:
     held_on: str | None = None
 
     @property
-    def staying(self) -> frozenset[str]:
-        """The ids of the controllers whose units stay, including those that the leader unit has not published."""
+    def staying_units(self) -> dict[str, str]:
+        """The units that stay by controller id, including those that the leader unit has not published."""
         published = {unit: i for i, unit in self.app.units.items()}
         units = self.goal.alive - {self.unit} if self.goal is not None else ()
-        return frozenset(published.get(unit) or db_cluster.assigned_id(unit, self.app) for unit in units)
+        return {published.get(unit) or db_cluster.assigned_id(unit, self.app): unit for unit in units}
+
+    @property
+    def staying(self) -> frozenset[str]:
+        return frozenset(self.staying_units)
 
     @property
     def members(self) -> Sequence[Member]:

@@ -15,6 +15,7 @@ sides learn about each other. Dqlite's own bytes follow the Answer. TLS protects
 | membership | one Outcome, when the MembershipRequest in the Hello is done |
 | drain | one byte, when the open transactions have finished (`dbaccessor.member.proxy.drain`) |
 | program | the caller sends a Program, and receives one-byte reports (`dbaccessor.member.proxy.busy_programs`) |
+| backup | a leaving unit sends one of its backup files, which the proxy passes to `Proxy.receive_backup` |
 
 Any other purpose is refused (`dbaccessor.member.proxy.admission`), so a newer version must still work if an older
 version refuses a new purpose.
@@ -43,7 +44,9 @@ HANDSHAKE = b"\x16"
 # The largest frame accepted, in bytes. Ours stay below it: with a hundred members, an Answer is about 10 kB.
 MAX_FRAME = 256 * 1024
 
-Purpose = Literal["identity", "raft", "client", "terms", "read-index", "copy", "membership", "drain", "program"]
+Purpose = Literal[
+    "identity", "raft", "client", "terms", "read-index", "copy", "membership", "drain", "program", "backup"
+]
 PURPOSES: Final = frozenset(get_args(Purpose))
 CLIENT_PURPOSES: Final = ("client", "terms", "read-index")
 

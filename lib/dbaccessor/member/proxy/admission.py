@@ -104,7 +104,7 @@ def is_credible(hello: Hello, own: Answer, peer: Peer) -> bool:
 def _find_false_claim(hello: Hello, peer: Peer) -> str | None:
     if hello.controller_id and hello.controller_id != peer.controller_id:
         return f"the caller claims to be member {hello.controller_id}, but its certificate belongs to {peer}"
-    if hello.purpose in ("raft", "copy", "membership", "drain", "program") and not hello.controller_id:
+    if hello.purpose in ("raft", "copy", "membership", "drain", "program", "backup") and not hello.controller_id:
         return f"only members may use {hello.purpose}, and the caller did not identify its member"
     if hello.request is not None and hello.request.controller_id != peer.controller_id:
         return (

@@ -92,6 +92,7 @@ class Proxy:
         self.facts = Answer(accepted=True)
         self.departed: frozenset[str] = frozenset()
         self.keyring: tls_contexts.Keyring | None = None
+        self.receive_backup: Callable[[Stream], Awaitable[None]] | None = None  # Only controllerd sets this.
         self.listening: tuple[str, int] | None = None
         self._terms = terms
         self._data_dir = data_dir
@@ -262,6 +263,10 @@ class Proxy:
             return
         if hello.purpose == "program":
             await busy_programs.serve(stream)
+            return
+        if hello.purpose == "backup":
+            if self.receive_backup is not None:
+                await self.receive_backup(stream)
             return
         await self._relay(stream, connection, dqlite_id)
 

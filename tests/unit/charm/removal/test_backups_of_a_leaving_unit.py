@@ -1,0 +1,20 @@
+"""A leaving unit that cannot hand over its backups says which ones are lost, and leaves anyway."""
+
+from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
+from message_facts import has_facts
+from removal import backups
+
+
+def test_unit_names_the_backups_that_it_cannot_hand_over(machine: Machine, monkeypatch):
+    monkeypatch.setattr(backups, "PAUSES_SECONDS", ())
+    before = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
+    names = ["mine.tar.gz", "20260101T000000Z-1a2b-0.tar", "20260102T000000Z-1a2b-0-scheduled.tar"]
+    for name in (*names, "last.json", ".20260103T000000Z-1a2b-0.tar.0f"):
+        (machine.root / "backups" / name).touch()
+    machine.units(1, dying=(0,))
+
+    out = machine.run(machine.context.on.stop(), before)
+
+    assert out.unit_status.message.endswith(f": {', '.join(names)}")
+    assert any(log.level == "ERROR" and has_facts(log.message, "lost", *names) for log in machine.context.juju_log)
+    assert not machine.systemd.running
