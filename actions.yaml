@@ -29,6 +29,11 @@ resume-refresh:
     Allow this unit to restart with the new code. Use this when `pause-after-unit-refresh` is set and the unit's status
     shows that the refresh is paused.
   additionalProperties: false
+accept-data-loss:
+  description: |
+    Continue with the empty cluster that was started after every unit with the data was removed. This clears the
+    `data lost` status and its alert, and changes no data. Run this action on the leader unit (controller/leader).
+  additionalProperties: false
 rotate-certificates:
   description: |
     Create a new certificate authority and issue new certificates to all units. The old certificates remain valid until

@@ -20,12 +20,12 @@ These keys are not in `controller.conf`, or need an explanation:
 | `management-subnets` | unit | the unit's subnets in the management space |
 | `ports` | app | the ports of all controllers, if they are not the default ports |
 | `management-space` | app | the management space with the subnets of all units |
-| `previous-cluster` | app | the cluster that this one replaced after its data was removed with its last unit |
+| `data-lost-on` | app | the date on which an empty cluster replaced a lost one, until the loss is dealt with |
+| `adopted` | unit | whether the unit's data was restored or recovered from another cluster, which ends the loss |
 """
 
 from __future__ import annotations
 
-import datetime
 import hashlib
 import json
 from collections.abc import Collection, Mapping, MutableMapping
@@ -52,11 +52,10 @@ class InvalidDatabag(ValueError):
     """This version cannot read the databag. The message is one sentence for the operator."""
 
 
-class PreviousCluster(msgspec.Struct, frozen=True):
-    """A cluster whose data is no longer on any unit, and the date on which a new cluster replaced it."""
+class _PreviousCluster(msgspec.Struct, frozen=True):
+    """The record of a loss that versions up to 0.10.0 stored. They never deleted it, but ignored it after epoch 1."""
 
-    uuid: str
-    ended: datetime.date
+    ended: str
 
 
 @dataclass(frozen=True)
@@ -86,6 +85,7 @@ class UnitBag:
     refused: bool = False
     storage: str = ""
     former_members: tuple[str, ...] = ()
+    adopted: bool = False
     schema: int = SCHEMA
 
     @classmethod
@@ -109,6 +109,7 @@ class UnitBag:
             refused=raw.get("refused") == "true",
             storage=raw.get("storage", ""),
             former_members=_parse_strings(raw.get(FORMER_MEMBERS, "")) or (),
+            adopted=raw.get("adopted") == "true",
             schema=_parse_number(raw.get("schema")) or SCHEMA,
         )
 
@@ -131,6 +132,7 @@ class UnitBag:
             "refused": "true" if self.refused else "",
             "storage": self.storage,
             FORMER_MEMBERS: json.dumps(self.former_members) if self.former_members else "",
+            "adopted": "true" if self.adopted else "",
         }
 
 
@@ -150,7 +152,7 @@ class AppBag:
     pki: PublishedCertificates = field(default_factory=PublishedCertificates)
     management_space: conf.ManagementSpace | None = None
     ports: Ports = field(default_factory=Ports)
-    previous: PreviousCluster | None = None
+    data_lost_on: str = ""
     storages: Mapping[str, str] = field(default_factory=dict[str, str])
     first_id: int = 0
 
@@ -187,7 +189,7 @@ class AppBag:
                     raw.get("management-space") or "null", type=conf.ManagementSpace | None
                 ),
                 ports=msgspec.json.decode(raw.get("ports") or "{}", type=Ports),
-                previous=msgspec.json.decode(raw.get("previous-cluster") or "null", type=PreviousCluster | None),
+                data_lost_on=raw.get("data-lost-on") or _migrate_previous_cluster(raw),
                 storages=msgspec.json.decode(raw.get("storages") or "{}", type=dict[str, str]),
                 first_id=_parse_number(raw.get("first-id")),
             )
@@ -198,7 +200,8 @@ class AppBag:
         return {
             "schema": str(SCHEMA),
             "generation": str(self.generation),
-            "previous-cluster": "" if self.previous is None else msgspec.json.encode(self.previous).decode(),
+            "data-lost-on": self.data_lost_on,
+            "previous-cluster": "",
             # As a precaution, this key comes before cluster-uuid. Otherwise, a partial write could combine a new
             # cluster-uuid with the old "true". The new cluster would appear to exist, so no controller would create it.
             "bootstrapped": "true" if self.bootstrapped else "false",
@@ -253,6 +256,7 @@ class AppBag:
             leaving=tuple(sorted(i for i, unit in units.items() if unit in dying)),
             removed=tuple(sorted(removed)),
             pending_units=tuple(sorted(pending)),
+            data_lost_on=self.data_lost_on,
             db_voters=db_state.voters if db_state else (),
             db_last_index=db_state.last_index if db_state else 0,
             db_last_term=db_state.last_term if db_state else 0,
@@ -319,6 +323,12 @@ def controller_id(unit: str, bag: UnitBag, app: AppBag) -> str:
 def write(bag: MutableMapping[str, str], wanted: Mapping[str, str]) -> None:
     """Write these values into a databag with a single relation-set, so that a killed hook writes all or none."""
     bag.update(wanted)
+
+
+def _migrate_previous_cluster(raw: Mapping[str, str]) -> str:
+    previous = msgspec.json.decode(raw.get("previous-cluster") or "null", type=_PreviousCluster | None)
+    db_state = DbState.parse(raw.get("db-state", ""))
+    return "" if previous is None or (db_state is not None and db_state.epoch.number > 1) else previous.ended
 
 
 def _parse_strings(text: str) -> tuple[str, ...] | None:

@@ -60,6 +60,7 @@ class Identity(msgspec.Struct, frozen=True, rename="kebab"):
     state: str = ""
     controller_id: str = ""
     epoch: Epoch | None = None
+    adopted: bool = False
 
     @property
     def has_left(self) -> bool:

@@ -29,16 +29,15 @@ class Severity(enum.IntEnum):
 class HookStatus:
     """The statuses and notes that this hook has collected so far.
 
-    There are three notes for the application status. `incomplete_view_reason` is the reason why the leader is
-    postponing the bootstrap and departures, or "". `space_note` is about the management space. `data_loss_note` reports
-    that this cluster has replaced one whose data is gone.
+    There are two notes for the application status. `incomplete_view_reason` is the reason why the leader is postponing
+    the bootstrap and departures, or "". `space_note` is about the management space.
     """
 
     def __init__(self) -> None:
         self._statuses: list[tuple[Severity, ops.StatusBase]] = []  # In the order they were added.
         self.incomplete_view_reason = ""
         self.space_note = ""
-        self.data_loss_note: str | None = None
+        self._data_loss: unit_status.DataLoss | None = None
 
     def add(self, status: ops.StatusBase, severity: Severity = Severity.OTHER) -> None:
         self._statuses.append((severity, unit_status.with_pointer(unit_status.one_line(status))))
@@ -48,8 +47,15 @@ class HookStatus:
         severity = Severity.STOPS_WRITES if unit_status.stops_writes(node) else Severity.OTHER
         self._statuses.append((severity, unit_status.one_line(status)))
 
+    def add_data_loss(self, loss: unit_status.DataLoss) -> None:
+        self._data_loss = loss
+
+    def with_data_loss(self, status: ops.StatusBase) -> ops.StatusBase:
+        return status if self._data_loss is None else self._data_loss.add_to(status)
+
     def replace(self, status: ops.StatusBase) -> None:
         self._statuses.clear()
+        self._data_loss = None
         self.add(status)
 
     def combine(self) -> ops.StatusBase | None:
@@ -62,7 +68,8 @@ class HookStatus:
             return None
         _, worst = min(self._statuses, key=lambda entry: (entry[0], _LEVELS.index(entry[1].name)))
         _, highest = min(self._statuses, key=lambda entry: _LEVELS.index(entry[1].name))
-        return highest if highest is worst else type(highest)(f"{worst.message}; {highest.message}")
+        status = highest if highest is worst else type(highest)(f"{worst.message}; {highest.message}")
+        return self.with_data_loss(status)
 
     def report_disk_errors(self) -> _DiskErrorGuard:
         """Return a context manager that reports a full or failed disk in the status and lets the hook continue.

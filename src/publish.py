@@ -74,6 +74,7 @@ def _build_own_bag(facts: Facts, address: str) -> db_cluster.UnitBag:
         candidates=facts.network.candidates,
         cluster_uuid=facts.node_identity.cluster_uuid or facts.own.cluster_uuid,
         db_state=facts.node_state or facts.own.db_state,
+        adopted=facts.node_identity.adopted,
         management=_management_subnets(facts),
     )
 

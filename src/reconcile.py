@@ -5,7 +5,6 @@ The charm uses no StoredState, and hooks are idempotent.
 
 from __future__ import annotations
 
-import datetime
 import logging
 
 import ops
@@ -75,6 +74,8 @@ class Reconciler:
         address = self._choose_bind_address(facts)
         published = publish.share_address(self._charm, facts, address, self.status)
         has_new_conf = rendering.render_controller_conf(self._charm, facts, address, published, self.status)
+        if (lost_on := (published.app or facts.app).data_lost_on) and not facts.node_identity.adopted:
+            self.status.add_data_loss(unit_status.DataLoss(lost_on, self._charm.app.name))
 
         is_starting = self._run_controllerd(event, facts, restart_due=restart_due, resume=resume)
         self._observe_node(facts, wait=(is_starting or has_new_conf) and published.has_certificate)
@@ -136,9 +137,8 @@ class Reconciler:
         if hold.is_held(paths.STATE_DIR):
             return unit_status.stopped_by_operator(self._unit.name)
         notes = (self.status.incomplete_view_reason, self.status.space_note)
-        data_loss = self.status.data_loss_note
-        status = unit_status.application_status(self._node, *notes, data_loss=data_loss, units=self._staying_units)
-        return unit_status.one_line(status)
+        status = unit_status.application_status(self._node, *notes, units=self._staying_units)
+        return self.status.with_data_loss(unit_status.one_line(status))
 
     def _keep_voting_until_removed(self, facts: Facts) -> None:
         logger.info("this unit is leaving: not publishing or rendering anything")
@@ -277,11 +277,10 @@ class Reconciler:
         )
         if self._node is None and self._is_start_postponed:
             self.status.add(ops.WaitingStatus("controllerd is starting"))
-        self.status.add_node(self._node, unit_status.from_node(self._node, *notes, data_loss=old_data.note(self._node)))
+        node_status = unit_status.from_node(self._node, *notes, lost_writes=old_data.note(self._node))
+        self.status.add_node(self._node, node_status)
         self._has_seen_node = True
         self._staying_units = facts.goal.alive if facts.goal is not None else frozenset()
-        today = datetime.datetime.now(datetime.UTC).date()
-        self.status.data_loss_note = unit_status.data_loss_note(facts.app.previous, self._node, today)
 
     def _permit_start(self) -> bool:
         with self.status.report_disk_errors():

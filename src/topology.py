@@ -19,7 +19,8 @@ the leader before. The rules are:
   the first has departed or has no address, and never after a unit has reported having the cluster's data. Each choice
   comes with a new cluster-uuid.
 - If all units with the cluster's data have been removed, one of the remaining units bootstraps a new cluster. The
-  databag then records the previous cluster, so that the application status can report the loss.
+  databag then records the loss, until a unit reports that it has restored or recovered another cluster's data. A new
+  epoch alone does not end the loss, because the empty cluster also starts one if it continues without a majority.
 
 There is one case in which a cluster is bootstrapped twice: the bootstrap controller is removed by force within seconds
 of the bootstrap, before the leader sees its first db-state. If another unit has joined the first cluster by then, the
@@ -33,7 +34,7 @@ import datetime
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from db_cluster import ID_STEP, SCHEMA, AppBag, PreviousCluster, UnitBag, assigned_id, controller_id
+from db_cluster import ID_STEP, SCHEMA, AppBag, UnitBag, assigned_id, controller_id
 from dbaccessor import conf
 from dbaccessor.state.identity import DbState
 from dbaccessor.support import natural_order
@@ -123,6 +124,9 @@ def propose(view: View, new_uuid: Callable[[], str]) -> Proposal:
         app = _with_visible_members(view, app, reasons)
     app = _with_space(view, app, is_complete, reasons)
     app = _with_cluster(view, app, is_complete, new_uuid, reasons)
+    if app.data_lost_on and any(bag.adopted and bag.cluster_uuid == app.cluster_uuid for bag in view.units.values()):
+        reasons.append("the lost data has been restored")
+        app = dataclasses.replace(app, data_lost_on="")
     app = dataclasses.replace(app, db_state=newest_state(view, app.cluster_uuid))
     return Proposal(_assign_generation(original_view, app, reasons), tuple(reasons), incomplete_view_reason or "")
 
@@ -314,7 +318,7 @@ def _with_cluster(
             f"no remaining unit has the data of cluster {app.cluster_uuid}:"
             f" controller {bootstrap_id} will bootstrap a new one"
         )
-        app = dataclasses.replace(app, previous=PreviousCluster(app.cluster_uuid, view.today))
+        app = dataclasses.replace(app, data_lost_on=view.today.isoformat())
         return dataclasses.replace(app, cluster_uuid=new_uuid(), bootstrap_controller=bootstrap_id, bootstrapped=False)
     if app.bootstrapped and app.cluster_uuid:
         return app

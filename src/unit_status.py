@@ -6,30 +6,46 @@ short, so the facts are ordered by seriousness: lost data, what stops writes, re
 
 from __future__ import annotations
 
-import datetime
 import errno
 from collections import Counter
 from collections.abc import Collection
+from dataclasses import dataclass
 from pathlib import Path
 
 import ops
 
 from control_socket import Status
-from db_cluster import PreviousCluster
+from controller.unit import data_loss
 from dbaccessor.state import free_space
 from dbaccessor.status import GROWING, NOT_HA, VOTERS, Cluster, Line, without_node_ids
 from dbaccessor.support import advisories, natural_order, status_line
 from dbaccessor.support.sanitize import plain
 
-_LOSS_NOTE_DURATION = datetime.timedelta(days=7)
 _STATUSES = {"active": ops.ActiveStatus, "waiting": ops.WaitingStatus, "blocked": ops.BlockedStatus}
 _POINTER = "see --format=yaml"  # In that format, `juju status` shows the whole message.
 
 
-def from_node(status: Status | None, *notes: str | None, data_loss: str | None = None) -> ops.StatusBase:
+@dataclass(frozen=True)
+class DataLoss:
+    """The loss of all of the application's data, which blocks the application and its units."""
+
+    lost_on: str
+    application: str
+
+    def add_to(self, status: ops.StatusBase) -> ops.StatusBase:
+        """Return a blocked status with the loss and its remedy. It replaces an active status, and precedes others."""
+        problem = data_loss.problem(self.lost_on)
+        remedy = f"restore a backup, or {data_loss.accept_command(self.application)}"
+        if isinstance(status, ops.ActiveStatus):
+            return with_pointer(ops.BlockedStatus(f"{problem}; {remedy}"))
+        # Leave room for the current problem, which a restore would not solve.
+        return ops.BlockedStatus(f"{problem} ({_POINTER}); {status.message}; for the lost data, {remedy}")
+
+
+def from_node(status: Status | None, *notes: str | None, lost_writes: str | None = None) -> ops.StatusBase:
     """Return the unit status that corresponds to the node's status.
 
-    If the node is healthy, `data_loss` precedes its message, and `notes` follow it.
+    If the node is healthy, `lost_writes` precedes its message, and `notes` follow it.
     """
     if status is None:
         return ops.WaitingStatus("controllerd is not responding yet")
@@ -40,7 +56,7 @@ def from_node(status: Status | None, *notes: str | None, data_loss: str | None =
     advisory = advisories.for_libdqlite(status.dqlite_version)
     advisory_note = f"{advisory.problem}: see `hactl status`" if advisory else ""
     message = _append(node_status.message, *notes, untested_note)
-    return ops.ActiveStatus("; ".join(filter(None, (data_loss, advisory_note, message))))
+    return ops.ActiveStatus("; ".join(filter(None, (lost_writes, advisory_note, message))))
 
 
 def stops_writes(status: Status | None) -> bool:
@@ -93,14 +109,12 @@ def stopped_by_operator(unit: str) -> ops.StatusBase:
     return ops.MaintenanceStatus(f"controllerd was stopped on purpose; to start it: juju run {unit} start-service")
 
 
-def application_status(
-    status: Status | None, *notes: str, data_loss: str | None = None, units: Collection[str] = ()
-) -> ops.StatusBase:
+def application_status(status: Status | None, *notes: str, units: Collection[str] = ()) -> ops.StatusBase:
     """Return the application status: a summary of the cluster, as seen by the leader unit's node.
 
-    `data_loss` precedes the summary. `notes` follow it, and explain for example why the leader cannot publish new
-    addresses. An operator needs to act only if a note persists. `units` are the units that should exist, including new
-    ones that controllerd may not know about yet.
+    `notes` follow the summary, and explain for example why the leader cannot publish new addresses. An operator needs
+    to act only if a note persists. `units` are the units that should exist, including new ones that controllerd may not
+    know about yet.
     """
     if status is None:
         app_status: ops.StatusBase = ops.WaitingStatus(
@@ -111,26 +125,7 @@ def application_status(
         cluster = status.cluster
         if cluster is not None and cluster.advice.startswith(NOT_HA) and len(units) >= VOTERS:
             app_status = type(app_status)(app_status.message.replace(cluster.advice, GROWING))
-    message = _append(app_status.message, *notes)
-    if data_loss and not isinstance(app_status, ops.ActiveStatus):
-        # Leave room for the current problem, which a restore would not solve.
-        loss, _, remedy = data_loss.partition("; ")
-        return type(app_status)(f"{loss} ({_POINTER}); {message}; for the lost data, {remedy}")
-    return type(app_status)("; ".join(filter(None, (data_loss, message))))
-
-
-def data_loss_note(previous: PreviousCluster | None, status: Status | None, today: datetime.date) -> str | None:
-    """Return a note for the application status if this cluster started empty in place of a lost one, or else None.
-
-    The note disappears after a week, or when a restore or a recovery starts a new epoch.
-    """
-    epoch = status.cluster.epoch.number if status is not None and status.cluster is not None else 1
-    if previous is None or epoch > 1 or today - previous.ended > _LOSS_NOTE_DURATION:
-        return None
-    return (
-        f"data lost: new, empty cluster since {previous.ended}; deploy a new application with the old storage, or"
-        " restore a backup"
-    )
+    return type(app_status)(_append(app_status.message, *notes))
 
 
 def _append(message: str, *notes: str | None) -> str:

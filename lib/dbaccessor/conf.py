@@ -100,9 +100,9 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       cluster's voters and epoch, and the end of the reporting member's log (0 if unknown). See
       `docs/contribute/decisions.md`.
     - `generation` increases when one of the values in `covered()` changes. It stays the same when only other keys
-      change: the advisory keys, `leaving`, `removed`, `pending_units`, `units`, and the per-controller keys
-      (`controller_id`, the ports, the latency, `lease_seconds`, `tls`, `application`, `metrics`, `provisional_address`,
-      `failure_domain`, `listen`, `max_value_mib`).
+      change: the advisory keys, `leaving`, `removed`, `pending_units`, `units`, `data_lost_on`, and the per-controller
+      keys (`controller_id`, the ports, the latency, `lease_seconds`, `tls`, `application`, `metrics`,
+      `provisional_address`, `failure_domain`, `listen`, `max_value_mib`).
     - `provisional_address` is this controller's address while `db_bind_addresses` has none for it. The charm sets it
       when a unit must join although Juju's leader unit may be unable to publish.
     - `failure_domain` names the zone or rack of this controller, "" if it is unknown. Voters spread over domains.
@@ -110,6 +110,8 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `leaving` are the controllers whose units Juju is removing, but still lists.
     - `pending_units` are the units that Juju has added, but that have not started. Departures wait for them, and
       `removed` are the controllers whose units no longer exist meanwhile. Both keys only affect the status.
+    - `data_lost_on` is the date on which the charm started this cluster in place of one whose data was gone. It is ""
+      once the operator has restored the data or accepted the loss, and only affects the status.
     - `management_space` is set if the charm's option names a space. Then only the charm may change the space.
     - `metrics` is None if the metrics are only on control.socket and in the API.
     - `application` is the charm's name in Juju, "" without a charm. With `changes`, it determines `mode`.
@@ -131,6 +133,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     leaving: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
     pending_units: tuple[str, ...] = ()
+    data_lost_on: str = ""
     db_voters: tuple[str, ...] = ()
     db_last_index: int = 0
     db_last_term: int = 0

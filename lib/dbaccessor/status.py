@@ -21,6 +21,7 @@ SCHEMA = 1
 NOT_HA = "not HA: may lose 0"
 GROWING = f"{NOT_HA}; waiting for the new units to join"
 UNSETTLED = "it has not heard from the leader yet"  # The only `Member.problem` that is not a fault.
+LOST_DATA = "lost-data"  # The `Wait.for_` of a controller when no controller has the cluster's data.
 JOB_ADVICE = "see `hactl jobs`"
 PROVIDER_ADVICE = "see `hactl machines`"
 UNPATCHED = (
@@ -102,6 +103,7 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     problem: str = ""
     advice: str = ""
     stall: Stall | None = None
+    data_lost_on: str = ""  # As in controller.conf.
     dropped: Sequence[str] = []
     log_ended_at: int = 0  # The last log index at the latest forced reconfiguration, 0 if there was none.
     members: Sequence[Member] = []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable
 
 import ops
@@ -15,7 +16,7 @@ import unit_status
 import workload
 from actions import data_repair, parameters, preparation, results
 from backup import archives
-from controller.unit import control_client, hold
+from controller.unit import control_client, data_loss, hold
 from controller.unit.failure import Failure
 from dbaccessor import conf
 from jobs import runs
@@ -187,6 +188,19 @@ class UnitActions(ops.Object):
             return data_repair.recover(self._unit, params.directories.split(), **switches, log=event.log)
 
         self._repair(event, params.apply, work)
+
+    def accept_data_loss(self, event: ops.ActionEvent) -> None:
+        relation = self.model.get_relation(db_cluster.ENDPOINT)
+        if relation is None or not self._charm.unit.is_leader():
+            event.fail(f"this action must run on the leader unit: {data_loss.accept_command(self._charm.app.name)}")
+            return
+        _, app = self._read_bags()
+        if not app.data_lost_on:
+            event.set_results({"result": "no loss of data is being reported, so nothing was changed"})
+            return
+        db_cluster.write(relation.data[self._charm.app], dataclasses.replace(app, data_lost_on="").dump())
+        self._reconcile(event)
+        event.set_results({"result": f"the cluster continues without the data that was lost on {app.data_lost_on}"})
 
     def _repair(self, event: ops.ActionEvent, confirmed_unit: str, work: Callable[[bool], dict[str, str]]) -> None:
         """Run a restore or a recovery. It is a dry run unless `confirmed_unit` names this unit."""

@@ -99,7 +99,7 @@ def test_the_command_in_the_status_recovers_another_clusters_volume(client: Clie
     client.call("remove-unit", units=[f"{APP}/0"])
     client.wait(lambda status: not status["applications"][APP].get("units"), 120, "no unit")
     client.call("add-unit", app=APP)
-    client.wait(lambda status: charm_run.has_voters(status, 1), 120, "an empty cluster")
+    client.wait(lambda status: "accept-data-loss" in str(status), 120, "an empty cluster")
     client.call("add-unit", app=APP, attach_storage=["data/0"])
     advice = message(client.wait(lambda status: "may contain writes" in message(status), 120, "the advice"))
 

@@ -65,8 +65,10 @@ def test_the_last_copy_holds_up_its_removal_until_the_operator_acts(deployment: 
     assert "last copy" in deployment.message(second)
     juju.remove_unit(second, force=True)
     until("the old unit is gone", lambda: second not in juju.status().apps[APP].units)
+    until("the loss in the application status", lambda: "data lost" in deployment.message())
+    (third,) = deployment.units()
+    deployment.action(third, "accept-data-loss")
     deployment.settle(1)
-    until("a note on the application", lambda: "new, empty cluster since" in deployment.message())
 
 
 @pytest.mark.long

@@ -100,7 +100,7 @@ def restore(
     number = manifest.epoch.number + 1
     digest = hashlib.sha256(msgspec.json.encode(manifest)).hexdigest()
     new_identity = force_new_cluster.begin_anew(
-        target, "restore", number, build, f"{file} cannot be restored", backup=digest
+        target, "restore", number, build, f"{file} cannot be restored", manifest.cluster_uuid, backup=digest
     )
     return Restored(new_identity, rows, tuple(warnings), removed)
 

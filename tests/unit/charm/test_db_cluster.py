@@ -90,6 +90,7 @@ def test_app_bag_dump_has_the_documented_keys_and_formats():
         "certificates": "",
         "management-space": '{"name": "mgmt", "subnets": ["10.1.0.0/24"]}',
         "ports": "",
+        "data-lost-on": "",
         "previous-cluster": "",
         "storages": "",
         "first-id": "",

@@ -7,7 +7,6 @@ other conditions.
 from __future__ import annotations
 
 import dataclasses
-import datetime
 import enum
 import json
 from typing import Any
@@ -16,7 +15,6 @@ import pytest
 from ops import testing
 
 from backup import last_backup
-from db_cluster import PreviousCluster
 from dbaccessor.member.policy import remedies, stall_messages
 from dbaccessor.status import PROVIDER_ADVICE, Stall
 from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, relation, state
@@ -155,7 +153,9 @@ CLUSTER_STATES = {
 }
 NEARLY_FULL = {"name": "app-inventory", "size-bytes": 900 << 20, "limit-bytes": 1024 << 20}
 OTHER_CONDITIONS = {
-    "lost cluster": Condition(Rank.LOST_DATA, app=("empty cluster", "storage", "restore a backup")),
+    "lost cluster": both(
+        Rank.LOST_DATA, "empty cluster", "restore a backup", "juju run control/leader accept-data-loss"
+    ),
     "data put aside": Condition(Rank.LOST_DATA, unit=("/var/lib/ha-controller/aside", "writes", "move it")),
     "invalid option": Condition(Rank.BLOCKS_THE_UNIT, unit=("application-database-mib", "5120")),
     "nearly full": Condition(
@@ -192,8 +192,7 @@ def run_hook(
         last_backup.remember()
     if "pending unit" in names:
         machine.units(0, 21)
-    today = datetime.datetime.now(datetime.UTC).date()
-    app = dataclasses.replace(FOUNDED, previous=PreviousCluster("1a2b3c4d", today) if "lost cluster" in names else None)
+    app = dataclasses.replace(FOUNDED, data_lost_on="2026-01-01" if "lost cluster" in names else "")
     config = {"application-database-mib": 0} if "invalid option" in names else {}
     given = dataclasses.replace(state(relation(app, OWN), *addresses, config=config), secrets={SECRET})
     with machine.controllerd:
@@ -215,12 +214,14 @@ def test_most_serious_fact_and_its_remedy_are_visible(
 
     unit_level, app_level = cluster_state.levels
     unit_level = "blocked" if "invalid option" in names else unit_level
-    assert (out.unit_status.name, out.app_status.name) == (unit_level, app_level)
+    levels = BLOCKED if "lost cluster" in names else (unit_level, app_level)
+    assert (out.unit_status.name, out.app_status.name) == levels
     # Notes belong to the status of an active node, which a blocked unit shows only during a stall.
     has_notes = unit_level == "active" or "stall" in cluster_state.cluster
     others = [OTHER_CONDITIONS[name] for name in names if name != "data put aside" or has_notes]
-    if "lost cluster" in names and app_level != "active":
-        others = [Condition(Rank.LOST_DATA, app=("empty cluster", "--format=yaml")), *others]
+    if "lost cluster" in names:
+        brief = ("empty cluster", "--format=yaml")
+        others = [Condition(Rank.LOST_DATA, brief * (unit_level != "active"), brief * (app_level != "active")), *others]
     conditions = sorted([*others, cluster_state], key=lambda condition: condition.rank)
     for status, facts in (
         (out.unit_status, next((condition.unit for condition in conditions if condition.unit), ("nodes",))),
@@ -252,7 +253,7 @@ def test_lost_data_does_not_hide_an_outage(machine: Machine):
     out = run_hook(machine, CLUSTER_STATES["two down"], ("lost cluster",))
 
     assert has_facts(visible(machine, out.app_status.message), "data lost", "--format=yaml", "no quorum")
-    assert has_facts(out.app_status.message, "revive", "old storage", "restore a backup")
+    assert has_facts(out.app_status.message, "revive", "restore a backup", "accept-data-loss")
 
 
 def test_dropped_machines_are_visible_while_one_member_is_left(machine: Machine):

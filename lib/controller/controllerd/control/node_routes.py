@@ -16,6 +16,7 @@ from prometheus_client.metrics_core import Metric
 
 from controller.controllerd.control.routes import as_json, with_errors
 from controller.domain.addresses.reporter import local_endpoints
+from controller.unit import data_loss
 from controller.unit.unix_http import Handler, Response
 from dbaccessor.member.policy import headline
 from dbaccessor.member.reporting import metrics
@@ -96,7 +97,16 @@ class NodeRoutes:
         full_status = msgspec.structs.replace(
             status, **self._facts, headline=headline.summarize(status), address_notes=notes, api_addresses=endpoints
         )
-        return decoding.convert(plain_document(msgspec.to_builtins(full_status)), Status)
+        return decoding.convert(plain_document(msgspec.to_builtins(self._add_data_loss(full_status))), Status)
+
+    def _add_data_loss(self, status: Status) -> Status:
+        """Add any loss of data to the cluster section. The headline omits it, because the charm reports it itself."""
+        conf = self._worker.conf
+        identity = self._worker.identity
+        if status.cluster is None or conf is None or not conf.data_lost_on or (identity and identity.adopted):
+            return status
+        cluster = data_loss.add_to(status.cluster, conf.data_lost_on, conf.application)
+        return msgspec.structs.replace(status, cluster=cluster)
 
     async def report(self) -> dict[str, Any]:
         """Return the dependency engine's report (docs/reference/control-socket.md)."""

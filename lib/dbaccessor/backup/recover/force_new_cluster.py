@@ -130,7 +130,9 @@ def execute(plan: Plan, where: Target) -> Identity:
 
     used_numbers = [disk_changes.highest_epoch(c.state_dir) for c in plan.candidates if c.state_dir is not None]
     number = max([plan.epoch_number, *(n + 1 for n in used_numbers)])
-    return begin_anew(where, "recover", number, build, f"{chosen.path} cannot be recovered", chosen.log.index)
+    failure = f"{chosen.path} cannot be recovered"
+    origin = chosen.identity.cluster_uuid if chosen.identity is not None else ""
+    return begin_anew(where, "recover", number, build, failure, origin, chosen.log.index)
 
 
 def begin_anew(
@@ -139,12 +141,14 @@ def begin_anew(
     number: int,
     build: Callable[[Path, Identity], tuple[Known, ...]],
     failure: str,
+    origin: str,
     log_ended_at: int = 0,
     backup: str = "",
 ) -> Identity:
     """Replace the target's data with what `build` writes, making it the only member in epoch `number` or later.
 
-    Returns the new identity, which is also passed to `build`. See `disk_changes.replace_data`. Raises CannotRecover.
+    `origin` is the UUID of the cluster that the data comes from, or "" if it is unknown. Returns the new identity,
+    which is also passed to `build`. See `disk_changes.replace_data`. Raises CannotRecover.
     """
     identity = Identity(
         cluster_uuid=where.cluster_uuid,
@@ -155,6 +159,7 @@ def begin_anew(
         log_ended_at=log_ended_at,
         tentative=_tentative(where, backup) if has_rule(where.store.state_dir, Rule.TENTATIVE_RESTORE) else None,
         backup=backup,
+        adopted=origin != where.cluster_uuid,
     )
     removed_ids = _find_removed_ids(where.store)
 

@@ -46,8 +46,9 @@ from dbaccessor.member.policy.actions import (
     Wait,
 )
 from dbaccessor.member.policy.situation import Peer, Running, View
-from dbaccessor.modes import Rule
+from dbaccessor.modes import Mode, Rule
 from dbaccessor.state.identity import Identity
+from dbaccessor.status import LOST_DATA
 
 
 def decide(view: View) -> Action:
@@ -131,8 +132,17 @@ def _decide_after_data_loss(view: View, conf: ControllerConf, identity: Identity
     if leaders := _leaders(view):
         return Forget(reasons.missing_data(conf, identity), leaders[0].name)
     if not conf.others:
-        return Wait("data", *reasons.last_member_without_data(conf, had_data=True))
+        return Wait(LOST_DATA, *reasons.last_member_without_data(conf, had_data=True))
+    if _has_lost_every_copy(view, conf):
+        return Wait(LOST_DATA, *reasons.no_member_with_data(conf))
     return Wait("data", *reasons.missing_data_without_leader(conf, identity))
+
+
+def _has_lost_every_copy(view: View, conf: ControllerConf) -> bool:
+    """Return whether the charm's cluster has existed, and every other unit reports that it has no data either."""
+    others = [view.peer(controller_id) for controller_id in (*conf.others, *conf.db_unresolved)]
+    is_everywhere = all(peer.holds_data is False for peer in others) and not view.peers_with_data
+    return conf.mode is Mode.CHARM and conf.bootstrapped and is_everywhere
 
 
 def _leaders(view: View) -> list[Peer]:
@@ -202,9 +212,11 @@ def _decide_without_data(view: View, conf: ControllerConf) -> Action:
         return Bootstrap(reasons.bootstrapping(conf))
     if not conf.others:
         if conf.bootstrapped or had_data:
-            return Wait("data", *reasons.last_member_without_data(conf, had_data=had_data))
+            return Wait(LOST_DATA, *reasons.last_member_without_data(conf, had_data=had_data))
         if not is_designated:
             return Wait("join", reasons.no_bootstrap_address(conf))
+    if _has_lost_every_copy(view, conf):
+        return Wait(LOST_DATA, *reasons.no_member_with_data(conf))
     return _decide_join(view, conf, resuming=False)
 
 

@@ -14,6 +14,7 @@ from dbaccessor.member.policy import remedies
 from dbaccessor.status import (
     GROWING,
     JOB_ADVICE,
+    LOST_DATA,
     NOT_HA,
     PROVIDER_ADVICE,
     UNSETTLED,
@@ -25,8 +26,8 @@ from dbaccessor.status import (
 )
 from dbaccessor.support import status_line
 
-# A disk fault or a failure to listen needs an operator, so the unit is "blocked" even if it appears to be serving.
-_BLOCKING: Final = ("disk", "listen")
+# These waits need an operator, so the unit is "blocked" even if it appears to be serving.
+_BLOCKING: Final = ("disk", "listen", LOST_DATA)
 _ROLES: Final = ("voter", "stand-by", "spare")
 _POINTER: Final = "see `hactl status`"
 
@@ -35,10 +36,10 @@ def summarize(status: Status) -> Headline:
     """Return the controller's line and the cluster's line for this status."""
     local = _describe_controller(status)
     cluster = status.cluster
-    if cluster is None:
+    if cluster is None and not any(wait.for_ == LOST_DATA for wait in status.waits):
         # Only Juju's leader unit shows the second line, and it may be a new unit in a cluster that is already serving.
         return Headline(local, Line("waiting", "the leader unit has not joined the cluster yet; see the units' status"))
-    if not _is_serving(status) or any(wait.for_ == "listen" for wait in status.waits):
+    if cluster is None or not _is_serving(status) or any(wait.for_ == "listen" for wait in status.waits):
         return Headline(local, local)  # This controller cannot assess the cluster, so repeat its own line.
     return Headline(local, Line("active", _describe_cluster(status, cluster)))
 

@@ -117,6 +117,11 @@ def last_member_without_data(conf: ControllerConf, *, had_data: bool) -> tuple[s
     )
 
 
+def no_member_with_data(conf: ControllerConf) -> tuple[str, str]:
+    advice = remedies.for_mode(conf)
+    return f"the data is missing from every {conf.noun}", f"put it back, or use {advice.recover}{advice.bootstrap}"
+
+
 # Epochs. `epoch_problem` is the result of `epochs.later_epoch`.
 
 

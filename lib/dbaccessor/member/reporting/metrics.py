@@ -180,6 +180,8 @@ def _cluster_metrics(cluster: Cluster | None) -> Iterator[Metric]:
         "db_quorum_margin", "Number of voters that can fail without losing the quorum, or -1 if it is lost.", margin
     )
     yield gauge("db_commit_stall_seconds", "How long commits have been stalled, or 0 if they are not.", stalled_seconds)
+    is_data_lost = int(cluster is not None and bool(cluster.data_lost_on))
+    yield gauge("db_data_lost", "1 while the loss of all data has been neither repaired nor accepted.", is_data_lost)
     yield gauge("db_epoch", "Number of forced reconfigurations of the cluster.", epoch)
     yield gauge(
         "db_dropped", "Members dropped by a forced reconfiguration that the cluster has not yet refused.", dropped_count

@@ -4,6 +4,18 @@ from mutation.change import Change
 
 CHANGES = (
     Change(
+        "a leaving unit takes its backups with it",
+        "backup.archives:local_files",
+        "lambda: []",
+        "tests/unit/charm/removal/test_backups_of_a_leaving_unit.py::test_unit_names_the_backups_that_it_cannot_hand_over",
+    ),
+    Change(
+        "the loss of all data leaves the application active",
+        "unit_status:DataLoss.add_to",
+        "lambda self, status: status",
+        "tests/unit/charm/removal/test_data_loss.py::test_loss_blocks_the_unit_and_the_application_in_every_epoch",
+    ),
+    Change(
         "a unit with the last copy goes although another unit stays",
         "removal.last_copy:can_leave",
         "lambda view: True",

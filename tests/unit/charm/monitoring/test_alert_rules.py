@@ -33,6 +33,7 @@ HEALTHY: Series = {
     for name, value in {
         "info": 1,
         "db_has_leader": 1,
+        "db_data_lost": 0,
         "db_commit_stall_seconds": 0,
         "db_leading": int(n == 0),
         "db_quorum_margin": 1,
@@ -80,6 +81,7 @@ def without(instance: int, series: Series) -> Series:
 SITUATIONS: dict[str, tuple[Series, set[str]]] = {
     "healthy": (HEALTHY, set()),
     "an election": (HEALTHY | {'ha_controller_db_has_leader{instance="1"}': "1 1 0 1+0x20"}, set()),
+    "lost data": (HEALTHY | {'ha_controller_db_data_lost{instance="1"}': 1}, {"HAControllerDataLost"}),
     "stalled commits": (HEALTHY | dict.fromkeys(STALL, "10+60x20"), {"HAControllerCommitsStalled"}),
     "repeated stalls": (HEALTHY | dict.fromkeys(STALL, "0+0x13 30 0 30"), {"HAControllerCommitsStalled"}),
     "a short stall": (HEALTHY | dict.fromkeys(STALL, "0+0x14 15 0+0x5"), set()),

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
-import datetime
 import json
 from collections.abc import Iterator
 
 import pytest
 
 import topology
-from db_cluster import AppBag, PreviousCluster, UnitBag
+from db_cluster import AppBag, UnitBag
 from fakes.charm_machine import FOUNDED, OWN, Machine, app_bag, relation, state
 from models.many_units import Model
 from topology import Goal, Rendered, View
@@ -93,24 +92,7 @@ def test_waiting_unit_bootstraps_a_cluster_once_all_members_have_departed():
 
     assert (first.cluster_uuid, first.departed) == ("u-1", ("0", "1"))
     assert (second.cluster_uuid, second.bootstrap_controller) == ("u-2", "5")
-    assert (first.previous, second.previous.uuid) == (None, "u-1")
-
-
-@pytest.mark.parametrize(
-    ("days", "epoch", "is_shown"),
-    [(0, 1, True), (7, 1, True), (8, 1, False), (0, 2, False)],
-    ids=["at once", "after a week", "later", "after a restore"],
-)
-def test_app_status_notes_that_the_cluster_began_empty(machine: Machine, days: int, epoch: int, is_shown: bool):
-    ended = datetime.datetime.now(datetime.UTC).date() - datetime.timedelta(days=days)
-    app = dataclasses.replace(FOUNDED, previous=PreviousCluster("1a2b3c4d-0000", ended))
-    machine.controllerd.serve()
-    machine.controllerd.status["cluster"]["epoch"]["number"] = epoch
-
-    with machine.controllerd:
-        out = machine.run(machine.context.on.update_status(), state(relation(app, OWN), "10.0.0.4/24"))
-
-    assert out.app_status.message.startswith(f"data lost: new, empty cluster since {ended}") == is_shown
+    assert (bool(first.data_lost_on), bool(second.data_lost_on)) == (False, True)
 
 
 # One unit after the other.

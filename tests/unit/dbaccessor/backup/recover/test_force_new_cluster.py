@@ -120,7 +120,7 @@ def test_the_new_epoch_is_tentative_except_under_the_charm(tmp_path: Path, appli
     write_conf(tmp_path, application=application)
 
     done = force_new_cluster.begin_anew(
-        force_new_cluster.target(tmp_path, ME), "restore", 2, lambda *_: (), "it failed"
+        force_new_cluster.target(tmp_path, ME), "restore", 2, lambda *_: (), "it failed", ""
     )
 
     assert (done.tentative is not None) == is_tentative
@@ -130,7 +130,7 @@ def test_a_repeated_restore_remembers_its_first_epoch_number_unless_it_is_forced
     def restore(backup: str, *, is_forced: bool = False):
         where = dataclasses.replace(force_new_cluster.target(tmp_path, ME), is_forced=is_forced)
         return force_new_cluster.begin_anew(
-            where, "restore", 2, lambda *_: (), "failed", backup=backup
+            where, "restore", 2, lambda *_: (), "failed", "", backup=backup
         ).tentative.first_number
 
     assert [restore(backup) for backup in ("monday", "monday", "monday", "friday")] == [None, 2, 2, None]
@@ -167,6 +167,8 @@ def test_restore_does_not_drop_a_unit_that_has_already_left(tmp_path: Path, know
     store.save_members(Members(known=tuple(Known(i, f"controller-{i}-7") for i in known_ids), addresses=addresses))
     in_backup = tuple(Known(i, f"controller-{i}-7") for i in "123")
 
-    force_new_cluster.begin_anew(force_new_cluster.target(tmp_path, ME), "restore", 2, lambda *_: in_backup, "failed")
+    force_new_cluster.begin_anew(
+        force_new_cluster.target(tmp_path, ME), "restore", 2, lambda *_: in_backup, "failed", ""
+    )
 
     assert [member.controller_id for member in store.members().known if member.dropped] == dropped_ids

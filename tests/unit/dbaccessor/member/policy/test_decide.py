@@ -45,6 +45,14 @@ from samples.situations import (
 STANDALONE = conf(application="", changes=Changes())
 
 
+@pytest.mark.parametrize("disk", [Disk(), Disk(identity=ME)], ids=["no state directory", "no data directory"])
+@pytest.mark.parametrize(("other", "is_lost"), [(blank("2"), True), (silent("2"), False), (member("2"), False)])
+def test_data_is_lost_only_if_every_unit_reports_that_it_has_none(disk: Disk, other: Peer, is_lost: bool):
+    action = decide(View(conf=conf(), disk=disk, peers=(blank("1"), other)))
+
+    assert (action.topic == "lost-data") == is_lost
+
+
 def test_missing_configuration_waits_unless_the_node_already_runs():
     assert decide(View(conf=None)).topic == "bind-address"  # type: ignore[union-attr]
     assert isinstance(decide(View(conf=None, disk=GOOD, running=LONELY)), Serve)
@@ -93,7 +101,7 @@ def test_bootstrap_controller_bootstraps_when_no_cluster_exists():
         ({"bootstrapped": False, "bootstrap_controller": "1"}, "join"),
         ({"bootstrapped": False, "bootstrap_controller": ""}, "cluster-uuid"),
         ({"bootstrapped": False, "cluster_uuid": ""}, "cluster-uuid"),
-        ({"bootstrapped": True, "db_bind_addresses": {"0": "10.0.0.10"}}, "data"),
+        ({"bootstrapped": True, "db_bind_addresses": {"0": "10.0.0.10"}}, "lost-data"),
         ({"bootstrapped": False, "db_bind_addresses": {"1": "10.0.0.11"}}, "bind-address"),
     ],
 )

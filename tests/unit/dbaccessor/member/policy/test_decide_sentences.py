@@ -172,10 +172,11 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
     ),
     (
         Wait,
-        "data",
+        "lost-data",
         "cluster .* exists, but its data is missing from this controller, which is the last one",
         lambda v: not v.disk.has_files and not own(v).others,
     ),
+    (Wait, "lost-data", "the data is missing from every controller", lambda v: not v.disk.has_files and not holders(v)),
     (Wait, "data", "the data of .* is missing, and the others have no leader", lambda v: not v.disk.has_files),
     (
         Wait,

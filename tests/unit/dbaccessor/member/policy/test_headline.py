@@ -198,3 +198,10 @@ def test_line_for_a_nearly_full_database_does_not_change_as_it_grows(limit_mib: 
     assert "shop" in shown.text
     assert f"{limit_mib} MiB" in shown.text
     assert ("application-database-mib" in shown.text) == names_option
+
+
+def test_data_that_no_controller_has_blocks_the_unit_and_the_application():
+    wait = {"for": "lost-data", "reason": "the data is missing", "remedy": "put it back", "since": ""}
+
+    blocked = Line("blocked", "the data is missing; put it back")
+    assert lines("waiting", cluster=None, waits=[wait]) == Headline(blocked, blocked)
