@@ -31,13 +31,8 @@ def test_no_local_read_is_torn_uncommitted_or_staler_than_promised(tmp_path: Pat
 @pytest.mark.long
 @pytest.mark.timeout(SECONDS + 1300)
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize(
-    "commit",
-    ["bd6b14e0", "a271cc13", "21d2124b", "bb1954f6", "4dfd1735", "8bad80fe"],
-    ids=["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
-)
-def test_a_mixed_cluster_loses_nothing_through_upgrades_and_rollbacks(tmp_path: Path, commit: str, seed: int):
-    releases.unpack(commit, tmp_path, "lib")
+def test_a_mixed_cluster_loses_nothing_through_upgrades_and_rollbacks(tmp_path: Path, seed: int):
+    releases.unpack(releases.COMMITS[releases.PREVIOUS], tmp_path, "lib")
     words = [
         sys.executable,
         "-m",

@@ -61,9 +61,8 @@ def test_a_healthy_majority_writes_within_15_s(tmp_path, members, seed):
 @pytest.mark.timeout(900 + SECONDS)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.needs("namespaces", "tc")
-@pytest.mark.parametrize("release", ["0.8.0", "0.9.0"])
-def test_progress_in_a_mixed_cluster(tmp_path, release, seed):
-    releases.unpack(releases.COMMITS[release], tmp_path, "lib")
+def test_progress_in_a_mixed_cluster(tmp_path, seed):
+    releases.unpack(releases.COMMITS[releases.PREVIOUS], tmp_path, "lib")
 
     run(tmp_path, "3", seed, str(SECONDS), tmp_path / "lib")
 

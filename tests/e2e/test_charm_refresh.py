@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import platform
 import stat
 import subprocess
 import zipfile
@@ -247,25 +246,20 @@ def test_documented_commands_refresh_roll_back_and_pause(client: Client, tmp_pat
     assert serves_other_than(old) == new
 
 
-FIRST_RELEASE = "3db0a3c"
-
-
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_refresh_from_first_release_pauses_and_rolls_back_without_loss(tmp_path: Path):
+def test_refresh_from_previous_release_pauses_and_rolls_back_without_loss(tmp_path: Path):
     old = tmp_path / "old"
     old.mkdir()
-    releases.unpack(FIRST_RELEASE, old, engine_at=f"usr/lib/{platform.machine()}-linux-gnu/libdqlite.so.0")
+    releases.unpack(releases.COMMITS[releases.PREVIOUS], old)
     juju = Client(tmp_path / "home")
-    # Juju 4.0 refuses this refresh, because the charm has got new endpoints since.
-    charm_run.bootstrap(juju, keep_logs=tmp_path / "logs", juju_version="3.6")
+    charm_run.bootstrap(juju, keep_logs=tmp_path / "logs")
     try:
         with Clients(tmp_path / "history", 0, juju.inside) as clients:
             made = JujuStage(juju, clients, tmp_path / "history")
-            # By default, the first release elects another leader after 0.2 s, which a busy machine does all the time.
-            juju.call("deploy", path=str(old), name=APP, units=3, config={"network-latency-ms": 60})
+            juju.call("deploy", path=str(old), name=APP, units=3)
             made.until_whole(3)
-            juju.wait(lambda status: all_serve(juju, status), 60, "all to serve with the first release")
+            juju.wait(lambda status: all_serve(juju, status), 60, "all to serve with the release")
             released = bag(juju, UNITS[0])["code"]
             made.start_clients(DEFAULT)
 
@@ -274,7 +268,7 @@ def test_refresh_from_first_release_pauses_and_rolls_back_without_loss(tmp_path:
             clients.until_asking()
 
             juju.call("refresh", app=APP, path=str(old))
-            juju.wait(lambda status: all_serve(juju, status), 180, "all to serve with the first release again")
+            juju.wait(lambda status: all_serve(juju, status), 180, "all to serve with the release again")
             assert bag(juju, UNITS[0])["code"] == released
             clients.until_asking()
 
@@ -293,8 +287,8 @@ def test_refresh_from_first_release_pauses_and_rolls_back_without_loss(tmp_path:
 
 
 def refresh_with_pause(client: Client) -> None:
-    """Refresh from the first release to this version, and return when the second unit pauses."""
-    client.call("stop-juju")  # As `juju refresh --config` does, because the first release does not know the option.
+    """Refresh from the previous release to this version, and return when the second unit pauses."""
+    client.call("stop-juju")  # This applies both changes together, as `juju refresh --config` does.
     client.call("refresh", app=APP, path=str(ROOT))
     client.call("config", app=APP, changes={"pause-after-unit-refresh": "first"})
     client.call("start-juju")

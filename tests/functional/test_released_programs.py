@@ -1,4 +1,4 @@
-"""Programs see the same behaviour as on each release, and their work costs no more.
+"""Programs see the same behaviour as on the previous release, and their work costs no more.
 
 The programs are in `programs.compared`. tests/golden/released-differences.txt has the accepted differences.
 """
@@ -15,7 +15,6 @@ from scenarios import compared_versions
 
 pytestmark = [*releases.BUILDING, pytest.mark.skipif(not native.load().pinned, reason="the releases run on an engine")]
 
-RELEASES = [name for name, commit in releases.COMMITS.items() if commit in releases.WITH_A_RECIPE]
 ACCEPTED = Path(__file__).parents[1] / "golden" / "released-differences.txt"
 OPTIONS = {"plain": {}, "autocommit": {"autocommit": True}, "stand-in": {"like_sqlite3": True}}
 BESIDE = ["beside plain"]
@@ -38,10 +37,8 @@ WAYS = {
 @pytest.fixture(scope="module")
 def libraries():
     with job_files.open_folder() as root:
-        for name in RELEASES:
-            (root / name).mkdir()
-            releases.unpack(releases.COMMITS[name], root / name, "lib")
-        yield {**{name: root / name / "lib" for name in RELEASES}, "today": releases.ROOT / "lib"}
+        releases.unpack(releases.COMMITS[releases.PREVIOUS], root, "lib")
+        yield {"released": root / "lib", "today": releases.ROOT / "lib"}
 
 
 def agrees(today, released):
@@ -58,16 +55,15 @@ def check(facts):
     assert facts["today"]
     for key in sorted(set().union(*facts.values())):
         seen = {version: noted.get(key) for version, noted in facts.items()}
-        differing = {release for release in RELEASES if not agrees(seen["today"], seen[release])}
-        accepted = [set(versions.split()) for versions, pattern, _reason in lines if re.search(pattern, key)]
-        if differing and not any(differing <= versions for versions in accepted):
+        is_accepted = any(re.search(pattern, key) for pattern, _reason in lines)
+        if not (is_accepted or agrees(seen["today"], seen["released"])):
             found += [key, *(f"    {version}: {fact}" for version, fact in seen.items())]
     if found:
         pytest.fail("\n".join(found), pytrace=False)
 
 
 @pytest.mark.parametrize("module", WAYS)
-def test_programs_see_what_they_saw_on_each_release(libraries, tmp_path_factory, module):
+def test_programs_see_what_they_saw_on_the_release(libraries, tmp_path_factory, module):
     facts = {version: {} for version in libraries}
 
     for version, library in libraries.items():
@@ -77,9 +73,9 @@ def test_programs_see_what_they_saw_on_each_release(libraries, tmp_path_factory,
                 facts[version] |= {f"{place} {kind} {key}": fact for key, fact in noted.items()}
 
     check(facts)
-    if module == "timeouts":  # A worker that failed on every version would also compare equal.
+    if module == "timeouts":  # A worker that failed on both versions would also compare equal.
         assert [fact for key, fact in facts["today"].items() if key.endswith("exit status")] == ["0"]
 
 
-def test_jobs_see_what_they_saw_on_each_release(libraries):
+def test_jobs_see_what_they_saw_on_the_release(libraries):
     check({version: compared_versions.run_jobs(library) for version, library in libraries.items()})

@@ -1,7 +1,4 @@
-"""`juju refresh --path` from 0.2.0, or from 0.4.0 and later, needs no further option, and keeps the data.
-
-test_workers.py covers the refresh from 0.3.0.
-"""
+"""`juju refresh --path` from the previous release needs no further option, and keeps the data."""
 
 from pathlib import Path
 
@@ -9,18 +6,16 @@ import charm_files
 import pytest
 from deployment import APP, Deployment
 
+from samples import releases
+
 pytestmark = pytest.mark.long
 
-RELEASE = "6fb2aac9"
+# On Juju 4, release 0.2.0 left its storage volume unused.
+WITH_AN_UNUSED_VOLUME = "6fb2aac9"
 
 
-@pytest.mark.parametrize(
-    "commit",
-    [RELEASE, "bd6b14e0", "a271cc13", "21d2124b", "bb1954f6", "4dfd1735", "8bad80fe"],
-    ids=["0.2.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
-)
-def test_three_units_are_refreshed(deployment: Deployment, tmp_path: Path, commit: str):
-    deployment.deploy(3, charm_files.released(deployment.charm, tmp_path, commit))
+def test_three_units_are_refreshed(deployment: Deployment, tmp_path: Path):
+    deployment.deploy(3, charm_files.released(deployment.charm, tmp_path, releases.COMMITS[releases.PREVIOUS]))
     before = deployment.started_at()
 
     deployment.juju.refresh(APP, path=deployment.charm)
@@ -34,7 +29,8 @@ def test_a_unit_with_an_unused_volume_reports_the_remedy(deployment: Deployment,
     juju, old = deployment.juju, f"{APP}/0"
     if juju.version().major < 4:
         pytest.skip("on Juju 3, the release uses its storage")
-    deployment.deploy(1, charm_files.released(deployment.charm, tmp_path, RELEASE), storage={"data": "lxd,1G"})
+    released = charm_files.released(deployment.charm, tmp_path, WITH_AN_UNUSED_VOLUME)
+    deployment.deploy(1, released, storage={"data": "lxd,1G"})
     before = deployment.started_at()
 
     juju.refresh(APP, path=deployment.charm)

@@ -11,7 +11,7 @@ from deployment import APP, Deployment, until
 from machines import ON_LOCALJUJU
 
 from dbaccessor import __version__
-from samples import wheel_files
+from samples import releases, wheel_files
 
 pytestmark = pytest.mark.long
 
@@ -97,9 +97,11 @@ def wait_for_sandboxes(app: Deployment, units: int, *, are_on: bool) -> None:
 def test_a_manifold_keeps_root_after_a_refresh_a_restore_and_on_a_new_unit(deployment: Deployment, tmp_path: Path):
     app = deployment
     app.deploy(3, charm_files.released(app.charm, tmp_path, BEFORE_SANDBOXES))
+    releases.unpack(releases.COMMITS["0.4.0"], tmp_path, "docs/how-to")  # That page's program also runs on 0.3.0.
+    page_file = tmp_path / "docs/how-to/write-a-manifold.md"
     install(
         app,
-        wheel_files.census(tmp_path, at_import=NEEDS_ROOT, at_start=NEEDS_ROOT, page_file=wheel_files.RELEASED_PAGE),
+        wheel_files.census(tmp_path, at_import=NEEDS_ROOT, at_start=NEEDS_ROOT, page_file=page_file),
     )
     before = app.started_at()
 
@@ -127,12 +129,9 @@ def wait_for_job_line(app: Deployment, line: str) -> None:
     until(line, lambda: any(line in app.on(unit, *journal) for unit in app.units()))
 
 
-@pytest.mark.parametrize(("version", "commit"), [("0.4.0", "bd6b14e0"), ("0.5.0", "a271cc13")], ids=["0.4.0", "0.5.0"])
-def test_a_released_job_and_manifold_keep_running_after_a_refresh(
-    deployment: Deployment, tmp_path: Path, version, commit
-):
-    app = deployment
-    app.deploy(3, charm_files.released(app.charm, tmp_path, commit))
+def test_a_released_job_and_manifold_keep_running_after_a_refresh(deployment: Deployment, tmp_path: Path):
+    app, version = deployment, releases.PREVIOUS
+    app.deploy(3, charm_files.released(app.charm, tmp_path, releases.COMMITS[version]))
     job = {"tally.py": TALLY, "tally-1.dist-info/entry_points.txt": "[ha_controller.jobs]\ntally = tally:tally\n"}
     install(app, wheel_files.census(tmp_path, page_file=wheel_files.RELEASED_PAGE))
     install(app, wheel_files.wheel(tmp_path, "tally", "1", job))

@@ -11,24 +11,21 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-# Copies of the pages as they were first released, and in a folder for each later release.
-RELEASED = sorted((ROOT / "tests" / "golden" / "released-docs").rglob("*.md"))
+# Copies of the pages of the previous release.
+RELEASED = sorted((ROOT / "tests" / "golden" / "released-docs").glob("*.md"))
 # The programs of these pages start members or import each other. tests/functional runs them as their pages say.
 RUN_AS_TYPED = (
-    "bd6b14e0/use-from-python.md",
-    "bd6b14e0/write-a-worker.md",
-    "a271cc13/django.md",
-    "a271cc13/first-program.md",
-    "a271cc13/run-a-job.md",
-    "a271cc13/sqlalchemy.md",
-    "a271cc13/sqlite3.md",
-    "a271cc13/transactions.md",
-    "a271cc13/use-from-python.md",
-    "21d2124b/asyncio.md",
-    "21d2124b/django.md",
-    "21d2124b/schema-patches.md",
-    "bb1954f6/sqlite3.md",
-    "4dfd1735/run-controllerd.md",
+    "asyncio.md",
+    "back-up-members.md",
+    "django.md",
+    "first-program.md",
+    "run-a-job.md",
+    "run-controllerd.md",
+    "schema-patches.md",
+    "sqlalchemy.md",
+    "sqlite3.md",
+    "transactions.md",
+    "use-from-python.md",
 )
 # The reference has fragments only.
 TODAY = sorted(page for folder in ("how-to", "explanation") for page in (ROOT / "docs" / folder).glob("*.md"))

@@ -1,4 +1,4 @@
-"""Every Python name that a release documented still works at its path. `programs.released_api` generates the lists."""
+"""Every Python name that the previous release documented still works. `programs.released_api` generates the list."""
 
 import inspect
 import itertools
@@ -14,11 +14,10 @@ import pytest
 import dbaccessor
 from dbaccessor import compatibility
 from programs.released_api import parameters, resolve
+from samples import releases
 
 ROOT = Path(__file__).parents[2]
-RELEASES = sorted((ROOT / "tests/golden/released-api").glob("*.txt"))
-# Some classes that only our own code creates had other constructors before this release.
-CONSTRUCTORS_SINCE = "0.4.0"
+LISTING = ROOT / "tests/golden/released-api" / f"{releases.PREVIOUS}.txt"
 PICKLED_ROW = (
     b"\x80\x02cdbaccessor.dqlite.rows\nRow\nX\x03\x00\x00\x00nut\x85\x85\x81}X\x08\x00"
     b"\x00\x00_columnsX\x04\x00\x00\x00name\x85sb."
@@ -44,13 +43,9 @@ def run_python(*arguments, lib=ROOT / "lib"):
     return subprocess.run([sys.executable, *arguments], env=environment, capture_output=True, text=True, timeout=60)
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.stem)
-def test_a_released_name_exists_and_takes_its_arguments(release):
-    for name, *released in map(str.split, release.read_text().splitlines()):
-        found = resolve(name)
-
-        if release.stem >= CONSTRUCTORS_SINCE or not inspect.isclass(found):
-            assert accepts_every_call(parameters(found), released), name
+def test_a_released_name_exists_and_takes_its_arguments():
+    for name, *released in map(str.split, LISTING.read_text().splitlines()):
+        assert accepts_every_call(parameters(resolve(name)), released), name
 
 
 @pytest.mark.parametrize("today", ["b= a * c=", "a b * c=", "a b=", "a * b= c=", "a b= * c= d"])

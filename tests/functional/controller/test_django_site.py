@@ -81,8 +81,8 @@ def test_the_admin_and_the_date_functions_work_through_the_relation(alone):
 
 
 @pytest.mark.long
-def test_settings_documented_in_0_6_0_still_work(tmp_path):
-    page = Path(__file__).parents[2] / "golden" / "released-docs" / "21d2124b" / "django.md"
+def test_settings_of_the_previous_release_still_work(tmp_path):
+    page = Path(__file__).parents[2] / "golden" / "released-docs" / "django.md"
     with related(tmp_path, count=1, block=133) as cluster:
         run_site(cluster, "set-up", page)
 

@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[3]
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs/4dfd1735"], ids=["today", "0.8.0"])
+@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs"], ids=["today", "released"])
 def test_three_controllers_form_a_healthy_cluster_and_stop(folder):
     page = (ROOT / folder / "run-controllerd.md").read_text().replace("127.0.0.", f"127.189.{os.getpid() % 250}.")
     script = "".join(re.findall(r"```sh\n(.*?)```", page, re.DOTALL))

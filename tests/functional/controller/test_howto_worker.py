@@ -16,7 +16,7 @@ from controller.plugins import wheels
 from system.typed_commands import block
 
 PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-manifold.md"
-RELEASED = Path(__file__).parents[2] / "golden" / "released-docs" / "20f16146" / "write-a-worker.md"
+RELEASED = Path(__file__).parents[2] / "golden" / "released-docs" / PAGE.name
 
 
 def written(page: Path, folder: Path) -> Path:
@@ -93,7 +93,7 @@ def test_census_worker_for_the_whole_cluster(cluster: Cluster, package: Path):
     cluster.wait(lambda: census(cluster, 0, "controller"), "it counts", 30)
 
 
-def test_the_program_of_0_3_0_still_runs(cluster: Cluster, tmp_path: Path):
+def test_the_program_of_the_previous_release_still_runs(cluster: Cluster, tmp_path: Path):
     folder = written(RELEASED, tmp_path / "source")
     setup = [sys.executable, "-c", "import setuptools; setuptools.setup()", "-q", "egg_info"]
     subprocess.run(setup, cwd=folder, check=True, timeout=60)

@@ -24,7 +24,6 @@ from system import preloaded, typed_commands
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "how-to" / "embed-dbaccessor.md").read_text()
-# The page as it was first released. Programs that were written by it run with every later version.
 RELEASED = (ROOT / "tests" / "golden" / "released-docs" / "embed-dbaccessor.md").read_text()
 ENVIRONMENT = preloaded.environment()
 SECONDS = 40
@@ -205,7 +204,7 @@ def test_inventory_bootstraps_once_grows_and_survives_restarts_and_losses(invent
     inventory.assert_all_see(four)
 
 
-def test_the_programs_of_the_first_released_page_still_run(inventory: Inventory):
+def test_the_programs_of_the_previous_release_still_run(inventory: Inventory):
     inventory.write_programs(RELEASED)
 
     inventory.start([0], [0], "--found")

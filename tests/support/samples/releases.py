@@ -21,12 +21,15 @@ COMMITS = {
     "0.7.0": "bb1954f6",
     "0.8.0": "4dfd1735",
     "0.9.0": "8bad80fe",
+    "0.10.0": "2b08a23f",
 }
+# The release whose programs, clients and members must work with this version. Earlier ones only need their data read.
+PREVIOUS = "0.10.0"
 # These releases build their own engine. Earlier ones used the machine's libdqlite.
-WITH_A_RECIPE = ("a271cc13", "21d2124b", "bb1954f6", "4dfd1735", "8bad80fe")
+WITH_A_RECIPE = ("a271cc13", "21d2124b", "bb1954f6", "4dfd1735", "8bad80fe", "2b08a23f")
 # The marks for a test of such a release, which may have to build that engine first.
 BUILDING = (pytest.mark.long, pytest.mark.timeout(900))
-WITH_AN_ENGINE = [pytest.param(name, marks=BUILDING) for name, commit in COMMITS.items() if commit in WITH_A_RECIPE]
+SUPPORTED = [pytest.param(PREVIOUS, marks=BUILDING)]
 _BUILD = """
 from engine import errors, recipe
 try:

@@ -8,8 +8,7 @@ import zipfile
 from pathlib import Path
 
 _PAGE = Path(__file__).parents[3] / "docs" / "how-to" / "write-a-manifold.md"
-# The program on this page also runs on 0.3.0.
-RELEASED_PAGE = Path(__file__).parents[2] / "golden" / "released-docs" / "bd6b14e0" / "write-a-manifold.md"
+RELEASED_PAGE = Path(__file__).parents[2] / "golden" / "released-docs" / "write-a-manifold.md"
 _RUN = "    async def run(self) -> None:\n"
 _PLUGIN = """
 import asyncio, os, pathlib, sys

@@ -126,14 +126,9 @@ def test_failed_trial_changes_nothing(single):
 
 
 @pytest.mark.parametrize(
-    ("path", "commands"),
-    [
-        pytest.param(PAGE, 9, id="today"),
-        pytest.param(RELEASED / "bd6b14e0" / "write-a-worker.md", 7, id="0.4.0", marks=pytest.mark.long),
-        pytest.param(RELEASED / "a271cc13" / "run-a-job.md", 9, id="0.5.0", marks=pytest.mark.long),
-    ],
+    "path", [pytest.param(PAGE, id="today"), pytest.param(RELEASED / PAGE.name, id="released", marks=pytest.mark.long)]
 )
-def test_how_to_guide_works_as_written(single, tmp_path, path, commands):
+def test_how_to_guide_works_as_written(single, tmp_path, path):
     page = path.read_text()
     program, test = re.findall(r"```python\n(.*?)```", page, re.DOTALL)[:2]
     (tmp_path / "census.py").write_text(program)
@@ -163,7 +158,7 @@ def test_how_to_guide_works_as_written(single, tmp_path, path, commands):
         done = subprocess.run(["sh", "-c", command], cwd=tmp_path, env=environment, capture_output=True, text=True)
         assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
 
-    assert len(typed) == commands
+    assert len(typed) == 9
     assert len(program.splitlines()) <= 12
     single.until("census", "last-success")
     assert single.rows("job-census", "SELECT DISTINCT controller FROM census") == [["0"]]

@@ -18,11 +18,7 @@ from plugins import library_version, member_processes
 ROOT = Path(__file__).parents[4]
 PAGES = ("use-from-python.md", "django.md")
 PAGE = "".join((ROOT / "docs" / "how-to" / page).read_text() for page in PAGES)
-RELEASED = ROOT / "tests" / "golden" / "released-docs"
-RELEASED_PAGES = {
-    "0.4.0": (RELEASED / "bd6b14e0" / "use-from-python.md").read_text(),
-    "0.5.0": "".join((RELEASED / "a271cc13" / page).read_text() for page in PAGES),
-}
+RELEASED = "".join((ROOT / "tests" / "golden" / "released-docs" / page).read_text() for page in PAGES)
 NETWORK = f"127.80.{os.getpid() % 250}."
 
 # The rest of a Django project.
@@ -42,10 +38,7 @@ urlpatterns = [path("", join)]
 """
 
 
-@pytest.fixture(
-    params=[PAGE, *(pytest.param(page, marks=pytest.mark.long) for page in RELEASED_PAGES.values())],
-    ids=["today", *RELEASED_PAGES],
-)
+@pytest.fixture(params=[PAGE, pytest.param(RELEASED, marks=pytest.mark.long)], ids=["today", "released"])
 def start(tmp_path, request):
     """Write the page's programs, with loopback addresses of our own. Return a function that starts Python there."""
     for name, program in re.findall(r'```python\n(?="""([\w.]+):)(.*?)```', request.param, re.DOTALL):

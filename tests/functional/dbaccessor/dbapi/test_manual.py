@@ -22,7 +22,7 @@ from injection.lost_requests import lose as lose
 from plugins import library_version
 
 DOCS = Path(__file__).parents[4] / "docs"
-RELEASED = "../tests/golden/released-docs/a271cc13"
+RELEASED = "../tests/golden/released-docs"
 NETWORK = f"127.70.{os.getpid() % 250}."
 
 
@@ -55,7 +55,7 @@ def type_beside_a_member(script, folder):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("folder", ["tutorial", RELEASED], ids=["today", "0.5.0"])
+@pytest.mark.parametrize("folder", ["tutorial", RELEASED], ids=["today", "released"])
 def test_the_tutorial_prints_what_it_shows(tmp_path, folder):
     page = f"{folder}/first-program.md"
     save_programs(page, tmp_path)
@@ -78,7 +78,7 @@ def test_the_commands_before_an_upgrade_make_a_backup(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("folder", ["how-to", RELEASED], ids=["today", "0.5.0"])
+@pytest.mark.parametrize("folder", ["how-to", RELEASED], ids=["today", "released"])
 def test_the_bank_pays_the_rent_and_adds_interest(tmp_path, folder):
     save_programs(f"{folder}/transactions.md", tmp_path)
 
@@ -115,9 +115,7 @@ def test_the_retry_loop_pays_once_after_commit_in_doubt(empty, lose, tmp_path, m
 
 
 @library_version.returning
-@pytest.mark.parametrize(
-    "folder", ["reference", pytest.param("../tests/golden/released-docs/21d2124b", marks=pytest.mark.long, id="0.6.0")]
-)
+@pytest.mark.parametrize("folder", ["reference", pytest.param(RELEASED, marks=pytest.mark.long, id="released")])
 def test_the_examples_of_the_reference_run_one_after_the_other(cluster, capsys, folder):
     async def play(accessor):
         await accessor.create_database("main", [])

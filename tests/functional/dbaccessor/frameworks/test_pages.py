@@ -99,7 +99,7 @@ def kill(server):
 @pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(("name", "make_project"), [("django", make_django), ("sqlalchemy", make_sqlalchemy)])
-@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs/a271cc13"], ids=["today", "0.5.0"])
+@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs"], ids=["today", "released"])
 def test_a_project_moves_to_three_members_and_outlives_its_first_machine(tmp_path, folder, name, make_project):
     page = (ROOT / folder / f"{name}.md").read_text()
     page = page.replace("10.0.0.", NETWORK).replace("/etc/shop", str(tmp_path))

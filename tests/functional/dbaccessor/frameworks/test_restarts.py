@@ -112,8 +112,7 @@ def test_planned_stop_of_a_follower_fails_no_request(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("released", ["0.4.0", *releases.WITH_AN_ENGINE], indirect=True)
+@pytest.mark.parametrize("released", releases.SUPPORTED, indirect=True)
 def test_planned_stop_fails_no_request_of_a_released_client(tmp_path, released):
-    # In 0.4.0, a thread that writes without a pause starves the others of its process, also without any stop.
     with open_shop(tmp_path, released, threads=1) as shop:
         check_planned_stops(shop, 5)

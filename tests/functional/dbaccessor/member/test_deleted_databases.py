@@ -164,9 +164,7 @@ def test_an_older_member_survives_deletions_and_its_upgrade_frees_their_memory(m
     assert kept.execute("SELECT length(x) FROM t").scalar() == 1e6
 
 
-@pytest.mark.parametrize(
-    "release", [pytest.param(name, marks=releases.BUILDING) for name in ("0.7.0", "0.8.0", "0.9.0")]
-)
+@pytest.mark.parametrize("release", releases.SUPPORTED)
 def test_a_released_member_that_supports_shrinking_does_not_delay_it(members, tmp_path, release):
     (tmp_path / "release").mkdir()
     releases.unpack(releases.COMMITS[release], tmp_path / "release", "lib")

@@ -15,7 +15,7 @@ def play(*arguments):
     return output
 
 
-@pytest.fixture(params=["checkout", pytest.param("0.8.0", marks=releases.BUILDING)])
+@pytest.fixture(params=["checkout", *releases.SUPPORTED])
 def leader_library(request, tmp_path):
     if request.param == "checkout":
         return ""

@@ -50,7 +50,7 @@ def save_programs(folder, target):
 
 @pytest.mark.long
 @pytest.mark.parametrize("has_started_too_early", [False, True])
-@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs/a271cc13"], ids=["today", "0.5.0"])
+@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs"], ids=["today", "released"])
 def test_a_program_moves_to_a_cluster_with_its_data(tmp_path, folder, has_started_too_early):
     def run(*words):
         environment = {**os.environ, "PYTHONPATH": str(ROOT / "lib")}
@@ -74,7 +74,7 @@ def test_a_program_moves_to_a_cluster_with_its_data(tmp_path, folder, has_starte
 
 @pytest.mark.long
 @pytest.mark.parametrize("command", ["gunicorn", "uvicorn", "python run_server.py"])
-@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs/bb1954f6"], ids=["today", "0.7.0"])
+@pytest.mark.parametrize("folder", ["docs/how-to", "tests/golden/released-docs"], ids=["today", "released"])
 def test_a_server_with_its_own_command_writes_to_the_cluster(tmp_path, folder, command):
     page = save_programs(folder, tmp_path)
     (tmp_path / "wiki.py").write_text(WIKI)

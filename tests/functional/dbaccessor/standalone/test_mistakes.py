@@ -358,7 +358,7 @@ def test_a_cluster_of_version_0_3_0_gets_one_id_one_member_at_a_time(members, re
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("released", ["0.3.0", "0.4.0", *releases.WITH_AN_ENGINE], indirect=True)
+@pytest.mark.parametrize("released", releases.SUPPORTED, indirect=True)
 def test_two_rolling_restarts_from_a_release_keep_every_row_and_the_sql_functions(members, released):
     imports = ["dbaccessor.frameworks.dialect"]
     members.form(library=released, imports=imports)

@@ -19,7 +19,7 @@ print(dbaccessor.connect(**json.loads(sys.argv[1])).execute("SELECT 7").fetchone
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("released", ["0.4.0", *releases.WITH_AN_ENGINE], indirect=True)
+@pytest.mark.parametrize("released", releases.SUPPORTED, indirect=True)
 @pytest.mark.parametrize("old", ["member", "caller"])
 def test_all_three_sockets_work_across_versions(tmp_path, released, old):
     library = released if old == "caller" else LIB

@@ -59,7 +59,7 @@ def insert_and_count(process):
     return [int(count) for count in process.stdout.readline().split()]
 
 
-@pytest.mark.parametrize("released", ["0.4.0", *releases.WITH_AN_ENGINE], indirect=True)
+@pytest.mark.parametrize("released", releases.SUPPORTED, indirect=True)
 @pytest.mark.parametrize("ending", [signal.SIGTERM, pytest.param(signal.SIGKILL, marks=pytest.mark.long)])
 def test_an_upgraded_member_keeps_serving_the_programs_that_still_run(tmp_path, released, ending, request):
     with Members(tmp_path) as members, contextlib.ExitStack() as stack:

@@ -53,7 +53,7 @@ def test_with_0_3_0_members_reads_are_local_only_under_an_upgraded_leader(tmp_pa
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("released", ["0.4.0", *releases.WITH_AN_ENGINE], indirect=True)
+@pytest.mark.parametrize("released", releases.SUPPORTED, indirect=True)
 def test_a_new_program_follows_migrations_on_released_members(tmp_path, released):
     with Members(tmp_path / "members", block=85) as members:
         members.form(library=released, local_reads=True)

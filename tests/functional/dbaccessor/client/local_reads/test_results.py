@@ -313,7 +313,7 @@ print(dbaccessor.__version__)
 """
 
 
-@pytest.mark.parametrize("released", ["0.4.0", *releases.WITH_AN_ENGINE], indirect=True)
+@pytest.mark.parametrize("released", releases.SUPPORTED, indirect=True)
 def test_a_released_program_reads_the_replica_of_a_new_member(pair, released, request):
     line = [sys.executable, "-c", COUNTING, json.dumps(pair.arguments)]
 
