@@ -10,9 +10,9 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any, Final
 
-from sqlalchemy import exc, pool
+from sqlalchemy import event, exc, pool
 from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteDialect, SQLiteExecutionContext
-from sqlalchemy.engine import URL, Connection
+from sqlalchemy.engine import URL, Connection, Engine
 
 from dbaccessor import dbapi
 from dbaccessor.dbapi import conversion
@@ -210,6 +210,20 @@ class AsyncDialect(Dialect):
 
     def do_terminate(self, dbapi_connection: Any) -> None:
         dbapi_connection.close()
+
+
+@event.listens_for(Engine, "engine_connect")
+def _refuse_swapped_driver(connection: Connection) -> None:
+    """Reject our URL under another SQLite driver, which would ignore the cluster's arguments and use a local file."""
+    url = connection.engine.url
+    is_other_driver = connection.dialect.name == "sqlite" and not isinstance(connection.dialect, Dialect)
+    if is_other_driver and url.query.keys() & {"directory", "members", "tls"}:
+        connection.invalidate()
+        raise exc.ArgumentError(
+            f"the URL names a cluster, but the {connection.dialect.driver} driver would use the local file"
+            f" {url.database}: keep the scheme sqlite+dbaccessor, which also supports asyncio, or use a plain sqlite:"
+            " URL with dbaccessor.sqlite3.redirect"
+        )
 
 
 udf_loader.want("sqlalchemy")

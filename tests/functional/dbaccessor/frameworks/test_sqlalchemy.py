@@ -56,6 +56,18 @@ def engine(url):
     engine.dispose()
 
 
+@pytest.mark.filterwarnings("ignore:Query string argument")
+def test_a_url_whose_driver_was_swapped_is_refused(url, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    swapped = sa.create_engine(sa.make_url(url).set(drivername="sqlite+pysqlite"))
+    sa.create_engine(url)
+    plain = sa.create_engine("sqlite:///plain.db", poolclass=sa.NullPool)
+
+    with pytest.raises(sa.exc.ArgumentError, match="pysqlite.*local file"):
+        Base.metadata.create_all(swapped)
+    Base.metadata.create_all(plain)
+
+
 def rebuild_shop(engine):
     with engine.begin() as connection:
         operations = Operations(MigrationContext.configure(connection))
