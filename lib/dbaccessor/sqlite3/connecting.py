@@ -5,20 +5,19 @@ from __future__ import annotations
 import functools
 import os
 import sqlite3
-from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from dbaccessor import errors
+from dbaccessor.client.sync.session import Session as ClientSession
 from dbaccessor.dbapi import connecting, exceptions, stand_in
 from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL
 from dbaccessor.dbapi.stand_in import failures, subclasses
 from dbaccessor.dbapi.transactions import Session
-from dbaccessor.sql import internal_tables, statements
+from dbaccessor.sql import statements
 from dbaccessor.sqlite3 import files
 from dbaccessor.sqlite3.redirected_path import RedirectedPath
 
 _FACTORY_POSITION: Final = 4  # Among the arguments after `database`.
-_ANY_TABLE: Final = f"SELECT 1 FROM sqlite_schema WHERE name NOT IN ({internal_tables.NAMES}) LIMIT 1"
 _CLUSTER_ARGUMENTS: Final = frozenset({"directory", "address", "members", "tls"})
 
 
@@ -57,10 +56,13 @@ class Connection(stand_in.Connection, metaclass=_AcceptsStandardType):
             return self
 
         connecting.refuse_during_shutdown()  # Otherwise, resolving the target could raise ImportError first.
-        target = _resolve_target(database, cluster)
-        target.local.note_opening()
-        arguments = target.arguments | cluster
-        target.check_imported(lambda: connecting.connect(**arguments, like_sqlite3=True))
+        target = None if _CLUSTER_ARGUMENTS & cluster.keys() else _find_target(database)
+        if target is None:
+            arguments = {**cluster, "database": _database_name(database)}
+            files.check_imported(arguments, lambda: connecting.connect(**arguments, like_sqlite3=True))
+        else:
+            arguments = target.arguments | cluster
+            target.local.check_file()
         connecting.connect(
             **arguments,
             like_sqlite3=True,
@@ -71,20 +73,21 @@ class Connection(stand_in.Connection, metaclass=_AcceptsStandardType):
             check_same_thread=check_same_thread,
             autocommit=autocommit,
         )
-        self._runner.preparer.check_write = functools.partial(
-            target.local.check_write, query=self._transactions.query_without_snapshot
-        )
         name = files.parse(database)
         if name.is_read_only:
             self._transactions.settings.make_read_only()
-        if not target.local.note_connection(self._has_tables, creates=name.creates):
-            raise failures.translate(errors.Refused("unable to open database file", code=sqlite3.SQLITE_CANTOPEN))
+        if target is not None:
+            self._attach_to_path(target.local, creates=name.creates)
 
-    def _has_tables(self) -> bool:
+    def _attach_to_path(self, local: RedirectedPath, *, creates: bool) -> None:
+        client = cast(ClientSession, self._session)._client
+        query = self._transactions.query_without_snapshot
+        self._runner.preparer.check_write = functools.partial(local.check_write, client=client, query=query)
         try:
-            return bool(self._query(_ANY_TABLE))
-        except exceptions.Error:  # A client connects even while the cluster is down. It may well have tables.
-            return True
+            if not local.note_connection(client, query, creates=creates):
+                raise errors.Refused("unable to open database file", code=sqlite3.SQLITE_CANTOPEN)
+        except errors.DbAccessorError as error:
+            raise failures.translate(error) from error
 
 
 def connect(database: files.FileName = connecting.DEFAULT_DATABASE, *arguments: Any, **keywords: Any) -> Connection:
@@ -107,19 +110,20 @@ def connect(database: files.FileName = connecting.DEFAULT_DATABASE, *arguments: 
     return connection
 
 
-def _resolve_target(database: files.FileName, cluster: dict[str, Any]) -> files.Target:
+def _find_target(database: files.FileName) -> files.Target:
+    if target := files.find(database):
+        return target
+    raise exceptions.ProgrammingError(
+        f"no cluster is configured for {os.fsdecode(database)!r}: pass directory, address and members, or call"
+        " dbaccessor.sqlite3.redirect first. For a local database, use the standard sqlite3 module"
+    )
+
+
+def _database_name(database: files.FileName) -> str:
     name = os.fsdecode(database)
-    if not _CLUSTER_ARGUMENTS & cluster.keys():
-        if target := files.find(database):
-            return target
-        raise exceptions.ProgrammingError(
-            f"no cluster is configured for {name!r}: pass directory, address and members, or call"
-            " dbaccessor.sqlite3.redirect first. For a local database, use the standard sqlite3 module"
-        )
-    path = files.parse(name).path
-    if path is None or not statements.is_database_name(name):
+    if files.parse(name).path is None or not statements.is_database_name(name):
         raise exceptions.ProgrammingError(
             f"{name!r} is not a valid name for a replicated database: use a name such as 'main' or 'app.db', or"
             " redirect this file to the cluster with dbaccessor.sqlite3.redirect"
         )
-    return files.Target(Path(path), {**cluster, "database": name}, RedirectedPath(Path(path)))
+    return name

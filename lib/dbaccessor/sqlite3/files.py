@@ -37,26 +37,11 @@ class Target:
     arguments: dict[str, Any]
     """The arguments of `dbaccessor.connect`."""
     local: RedirectedPath
-    """Inactive until `redirect` calls its `begin` method."""
-    is_checked: bool = False
-
-    def check_imported(self, connect: Callable[[], Any]) -> None:
-        """Raise OperationalError if the program would start with an empty database, although its file has data."""
-        if not self.is_checked and _has_data(self.path) and not lists_anything(connect()):
-            database = self.arguments["database"]
-            directory = self.arguments.get("directory") or "DIRECTORY"
-            dump = shlex.join(["sqlite3", str(self.path), ".dump"])
-            load = shlex.join(["dbaccessor", "sql", str(directory), "--database", database, "--write"])
-            command = shlex.join(["dbaccessor", "import", str(directory), str(self.path), "--database", database])
-            raise exceptions.OperationalError(
-                f"{self.path} contains data, but the cluster's database {database} is empty. To load the file while a"
-                f" member is running, run `{dump} | {load}`. To replace all of the cluster's data with the file, stop"
-                f" every member and run `{command} --put-aside`. To start with an empty database, move the file away"
-            )
-        self.is_checked = True
 
 
 redirected: list[Target] = []
+# The paths for which `redirect` has failed, with its error messages.
+failed: dict[Path, str] = {}
 
 
 def parse(database: FileName) -> Name:
@@ -76,11 +61,16 @@ def parse(database: FileName) -> Name:
 
 def find(database: Any) -> Target | None:
     """Return the target of a redirected file."""
+    path = real_path(database) if redirected else None
+    return next((target for target in tuple(redirected) if path and is_same(path, target.path)), None)
+
+
+def real_path(database: Any) -> str | None:
+    """Return the file that sqlite3 would open for this argument, if any."""
     try:
-        path = parse(database).path if redirected else None
+        return parse(database).path
     except (TypeError, ValueError, OSError):  # sqlite3 has its own errors for such an argument.
         return None
-    return next((target for target in tuple(redirected) if path and is_same(path, target.path)), None)
 
 
 def is_same(one: str | Path, other: Path) -> bool:
@@ -88,6 +78,22 @@ def is_same(one: str | Path, other: Path) -> bool:
     with contextlib.suppress(OSError):
         return os.path.samefile(one, other)  # noqa: PTH121  # See `Name.path`.
     return os.path.realpath(one) == os.path.realpath(other)
+
+
+def check_imported(arguments: dict[str, Any], connect: Callable[[], Any]) -> None:
+    """Raise OperationalError if the database is empty, although a file with its name has data."""
+    database = arguments["database"]
+    path = Path(os.path.realpath(database))
+    if _has_data(path) and not lists_anything(connect()):
+        directory = arguments.get("directory") or "DIRECTORY"
+        dump = shlex.join(["sqlite3", str(path), ".dump"])
+        load = shlex.join(["dbaccessor", "sql", str(directory), "--database", database, "--write"])
+        command = shlex.join(["dbaccessor", "import", str(directory), str(path), "--database", database])
+        raise exceptions.OperationalError(
+            f"{path} contains data, but the cluster's database {database} is empty. To load the file while a"
+            f" member is running, run `{dump} | {load}`. To replace all of the cluster's data with the file, stop"
+            f" every member and run `{command} --put-aside`. To start with an empty database, move the file away"
+        )
 
 
 def _has_data(path: Path) -> bool:

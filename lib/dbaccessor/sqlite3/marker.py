@@ -1,7 +1,7 @@
 """Manages the marker file at a redirected path, which shows the program that its database exists.
 
 A marker is a SQLite file with a broken schema, so SQLite itself cannot use the path. SQLite's error quotes the name of
-the broken table, which explains why.
+the broken table, which explains why. The same schema row records which cluster has the database.
 
 A program may only create its tables if the file is missing, so a new database has no marker until its first connection.
 Until then, a directory with the name of the write-ahead log makes SQLite fail.
@@ -15,10 +15,12 @@ import contextlib
 import fcntl
 import logging
 import os
+import re
 import sqlite3
 import stat
 import time
 import weakref
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -31,6 +33,7 @@ REASON: Final = (
     " replace the file with the output of `dbaccessor export`"
 )
 _BYTES: Final = 1024
+_ORIGIN: Final = re.compile(rb"cluster-id=([!-~]*) dqlite-id=(\d+);")
 _FILE_MODE: Final = 0o644
 _DIRECTORY_MODE: Final = 0o755
 _NOTE: Final = "README"
@@ -38,6 +41,18 @@ _NOTE_TEXT: Final = (
     "This directory prevents SQLite from creating a local database at a path that dbaccessor.sqlite3.redirect has"
     " redirected to a cluster.\nCall redirect in every process. If you no longer use it, delete this directory.\n"
 )
+
+
+@dataclass(frozen=True)
+class Origin:
+    """The cluster that has a marker's database, and the Dqlite id of this machine's member, or 0 if there is none."""
+
+    cluster_id: str
+    dqlite_id: int = 0
+
+
+# The origin of a marker through which no program has reached a cluster yet.
+UNUSED: Final = Origin("")
 
 
 def size(path: Path) -> int | None:
@@ -69,10 +84,26 @@ def is_blocked(path: Path) -> bool:
     return size(_wal_path(path) / _NOTE) is not None
 
 
-def place(path: Path) -> None:
+def read_origin(path: Path) -> Origin | None:
+    """Return the origin of an existing marker, or None if it only shows that some cluster has the database."""
+    with contextlib.suppress(FileNotFoundError):  # Another process has called `undo`.
+        match = _ORIGIN.search(path.read_bytes())
+        return None if match is None else Origin(match[1].decode(), int(match[2]))
+    return UNUSED
+
+
+def record_origin(path: Path, origin: Origin) -> None:
+    """Update the marker, if there is one. It is overwritten in place, because other processes have it locked."""
+    if is_marker(path) and read_origin(path) != origin:
+        with path.open("r+b", buffering=0) as file:
+            file.write(_content(origin))
+            os.fsync(file.fileno())
+
+
+def place(path: Path, origin: Origin | None = UNUSED) -> None:
     """Write the marker if the file is missing or empty."""
     if not (old_size := size(path)):
-        content = _content()
+        content = _content(origin)
         path.parent.mkdir(parents=True, exist_ok=True)
         _clear_journals(path)
         with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT, _FILE_MODE), "wb") as file:
@@ -176,12 +207,13 @@ def _wal_path(path: Path) -> Path:
     return path.with_name(f"{path.name}-wal")
 
 
-def _content() -> bytes:
+def _content(origin: Origin | None = None) -> bytes:
+    record = "" if origin is None else f"cluster-id={origin.cluster_id} dqlite-id={origin.dqlite_id};"
     with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
         db.execute(f"PRAGMA page_size = {_BYTES}")
         db.execute(f"PRAGMA application_id = {int.from_bytes(file_kinds.MARKER_APPLICATION_ID)}")
         db.execute("PRAGMA writable_schema = ON")
-        db.execute("INSERT INTO sqlite_master VALUES ('table', ?, '', 0, 'no SQL')", (REASON,))
+        db.execute("INSERT INTO sqlite_master VALUES ('table', ?, ?, 0, 'no SQL')", (REASON, record))
         # A connection that has seen the empty file must notice that its schema has changed.
         db.execute("PRAGMA schema_version = 1")
         return db.serialize()

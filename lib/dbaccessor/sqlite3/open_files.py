@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import gc
-import logging
 import os
 import struct
 from pathlib import Path
@@ -13,8 +12,6 @@ from typing import Final
 
 from dbaccessor.dbapi import exceptions
 from dbaccessor.sqlite3 import marker
-
-log = logging.getLogger(__name__)
 
 _DESCRIPTORS: Final = Path("/proc/self/fd")
 _FLOCK: Final = struct.Struct("hhqqi4x")
@@ -29,15 +26,10 @@ def require_closed(path: Path) -> None:
     if not _access_modes(path):
         return
     gc.collect()  # A connection is part of a reference cycle, so it stays open after the program has dropped it.
-    modes = _access_modes(path)
-    if modes - {os.O_RDONLY}:
+    if _access_modes(path) - {os.O_RDONLY}:
         raise exceptions.ProgrammingError(
             f"{path} is already open in this process, and writes through that connection would bypass the cluster: call"
             " redirect before importing the module that connects, or close its connections and file objects first"
-        )
-    if modes:
-        log.warning(
-            "%s was opened for reading before it was redirected, so that reader still sees the local data", path
         )
 
 

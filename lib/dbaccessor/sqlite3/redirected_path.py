@@ -1,31 +1,42 @@
-"""Keeps a redirected path consistent with its database, and warns about writes that go to the local file."""
+"""Keeps a redirected path consistent with its database, and rejects writes while the two disagree."""
 
 from __future__ import annotations
 
 import contextlib
 import logging
-import math
-import mmap
-import os
+import shlex
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from dbaccessor import errors
+from dbaccessor.client.sync.client import Client
 from dbaccessor.dbapi import exceptions
-from dbaccessor.sql import statements, tokens
+from dbaccessor.sql import internal_tables, statements, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Statement
-from dbaccessor.sqlite3 import marker
+from dbaccessor.sqlite3 import cluster_check, marker
+from dbaccessor.standalone import DEFAULT_DATABASE, paths
+from dbaccessor.standalone.settings import DEFAULT_CLUSTER, Settings
 
 log = logging.getLogger(__name__)
 
 _IS_TABLE = "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE"
+_ANY_TABLE = f"SELECT 1 FROM sqlite_schema WHERE name NOT IN ({internal_tables.NAMES}) LIMIT 1"
+# How long a client's first connection waits to learn the cluster's id. During an outage, its first write checks it.
+_ORIGIN_SECONDS = 2.0
+
+Query = Callable[..., Rows]
 
 
 class RedirectedPath:
     """One process's view of a redirected path, from `begin` until `end`."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, cluster: Settings, database: str, wait_seconds: float) -> None:
+        """Raise OperationalError if the path has a local database, or the marker of another cluster."""
         self._path = path
+        self._cluster = cluster
+        self._database = database
+        self._wait_seconds = wait_seconds
         self._is_active = False
         self._was_empty = marker.size(path) == 0 and not marker.is_blocked(path)
         self._has_existed = False
@@ -33,68 +44,49 @@ class RedirectedPath:
         # Whether the program saw no file even though the database has tables, and has not changed any row since.
         self._is_misled = False
         self._stamp = _stamp(path)
-        self._has_own_file = marker.is_local_database(path)
         self._hold: marker.Hold | None = None
-        self._pid = os.getpid()
-        # Forked children share this byte, because in a server it may be only the workers that connect.
-        self._was_opened: mmap.mmap | None = None
+        # The client that is known to use the marker's cluster. A client never changes its cluster.
+        self._checked_client: Client | None = None
+        self._origin = marker.UNUSED
+        self._refuse_local_database()
+        cluster_check.before_start(path, cluster)
 
-    def begin(self, has_tables: Callable[[], bool | None], member_since: float | None) -> None:
-        """Make the file exist if the database has tables. `has_tables` returns None if the cluster does not respond.
-
-        `member_since` is when this machine's member was created: infinity for a new member, or None if there is none.
-        """
+    def begin(self, has_tables: Callable[[], bool | None]) -> None:
+        """Make the file exist if the database has tables. `has_tables` returns None if the cluster does not respond."""
         self._is_active = True
-        self._was_opened = mmap.mmap(-1, 1)
         path = self._path
         with self._updating_marker():
-            if marker.has_other_content(path):
-                marker.unblock(path)
-                if member_since is not None and marker.is_local_database(path) and path.stat().st_mtime > member_since:
-                    self._warn_of_write()
-            elif self._was_empty:
+            if self._was_empty or marker.size(path):
                 marker.place(path)
-            elif marker.is_marker(path):
-                # The user may have deleted the member's directory in order to start over, or its volume may be missing.
-                if member_since == math.inf and has_tables() is False:
-                    self._warn_of_empty_start()
-                    marker.block(path)
             elif has_tables():
-                marker.place(path)
+                marker.place(path, origin=None)
             elif not marker.is_marker(path):  # Another process may have connected meanwhile.
                 marker.block(path)
         self._has_existed = self._was_empty or bool(marker.size(path))
 
-    def note_opening(self) -> None:
-        if self._was_opened is not None:
-            self._was_opened[0] = True
+    def note_connection(self, client: Client, query: Query, *, creates: bool) -> bool:
+        """Place the marker, as sqlite3 would create the file. Return False if the database does not exist.
 
-    def warn_if_never_opened(self) -> None:
-        if self._was_opened is not None and not self._was_opened[0] and self._pid == os.getpid():
-            log.warning(
-                "%s was redirected but never opened by this process: if the process used a database, its writes went"
-                " to a local file, so pass that file's path to redirect",
-                self._path,
-            )
-
-    def note_connection(self, has_tables: Callable[[], bool], *, creates: bool) -> bool:
-        """Place the marker, as sqlite3 would create the file. Return False if the database does not exist."""
-        self.check_file()
+        Raises OperationalError if the client uses a different cluster than the marker's.
+        """
         if not self._is_active:
             return True
         if not self._has_existed:  # Even if another process has created the file, the program may have looked earlier.
-            self._is_misled = has_tables()
+            self._is_misled = _may_have_tables(query)
             if not (creates or self._is_misled or marker.size(self._path) is not None):
                 return False
         self._replace_missing_file()
         with self._updating_marker():
-            marker.place(self._path)
+            marker.place(self._path, self._origin)
         self._has_existed |= marker.size(self._path) is not None
+        with contextlib.suppress(errors.NotReady):
+            self._check_cluster(client, query, min(_ORIGIN_SECONDS, self._wait_seconds))
         return True
 
-    def check_write(self, statement: Statement, query: Callable[..., Rows]) -> None:
-        """Raise OperationalError if a first-time setup would drop the rows of another machine or of an earlier run."""
+    def check_write(self, statement: Statement, client: Client, query: Query) -> None:
+        """Raise OperationalError if the path's database is elsewhere, or if a first-time setup would drop its rows."""
         self.check_file()
+        self._check_cluster(client, query, self._wait_seconds)
         self._replace_missing_file()
         self._is_misled &= not statement.counts_rows
         table = statements.dropped_table(statement.sql) if self._is_misled else None
@@ -110,16 +102,13 @@ class RedirectedPath:
             )
 
     def check_file(self) -> None:
-        """Warn if a local database at the path has changed since the last call."""
+        """Raise OperationalError if a local database has replaced the marker."""
         if self._is_active and (stamp := _stamp(self._path)) != self._stamp:
+            self._refuse_local_database()
             self._stamp = stamp
-            if marker.is_local_database(self._path):
-                self._warn_of_write()
 
     def end(self) -> None:
         if self._is_active:
-            self.check_file()
-            self.warn_if_never_opened()
             self._is_active = False
             if self._hold is not None:
                 self._hold.release()
@@ -128,30 +117,41 @@ class RedirectedPath:
             except OSError as error:
                 log.warning("cannot remove the marker %s: %s; delete it to use a local file", self._path, error)
 
+    def _refuse_local_database(self) -> None:
+        """Raise OperationalError for a real file, because a process without the redirection would write to it."""
+        if not marker.is_local_database(self._path):
+            return
+        cluster = self._cluster
+        how = "as docs/how-to/sqlite3.md describes"
+        if cluster.directory and cluster.address and not paths.has_member(cluster.directory):
+            command = ["dbaccessor", "import", str(cluster.directory), str(self._path), "--member", cluster.local_id]
+            command += ["--database", self._database] if self._database != DEFAULT_DATABASE else []
+            command += ["--cluster", cluster.cluster_name] if cluster.cluster_name != DEFAULT_CLUSTER else []
+            how = f"(for a new cluster, run `{shlex.join(command)}` on one machine)"
+        raise exceptions.OperationalError(
+            f"{self._path} is a local database, which other processes would keep using instead of the cluster. If the"
+            f" cluster lacks its data, import it {how}. Then move the file away"
+        )
+
+    def _check_cluster(self, client: Client, query: Query, wait_seconds: float) -> None:
+        """Compare the client's cluster with the marker's, and record it there. Raises OperationalError and NotReady."""
+        if not self._is_active or client is self._checked_client:
+            return
+        directory = self._cluster.directory
+        origin = cluster_check.find_origin(client, directory, wait_seconds)
+        cluster_check.after_connecting(self._path, origin, directory, lambda: bool(query(_ANY_TABLE)))
+        with contextlib.suppress(OSError):  # The marker may belong to another user, whose processes then update it.
+            marker.record_origin(self._path, origin)
+        self._origin, self._checked_client = origin, client
+
     def _replace_missing_file(self) -> None:
-        """Place the marker if the user has moved the old database away, or has deleted the marker."""
+        """Place the marker again if it has been deleted."""
         if not (self._is_active and self._has_existed) or marker.size(self._path) is not None:
             return
-        if not self._has_own_file:
-            log.warning("%s was deleted, but its database on the cluster still has its tables: drop them", self._path)
-        self._has_own_file = False
+        log.warning("%s was deleted, but its database on the cluster still has its tables: drop them", self._path)
         with self._updating_marker():
-            marker.place(self._path)
+            marker.place(self._path, self._origin)
         self._has_existed = marker.size(self._path) is not None
-
-    def _warn_of_empty_start(self) -> None:
-        log.warning(
-            "%s marks a database on a cluster, but the member's directory is new, so the program is starting with an"
-            " empty database: if this is not intended, stop the program and check `directory` and its volume",
-            self._path,
-        )
-
-    def _warn_of_write(self) -> None:
-        log.warning(
-            "%s is redirected, but the local file has received writes that are not on the cluster: call"
-            " dbaccessor.sqlite3.redirect in every process, and move the file away so that other processes fail",
-            self._path,
-        )
 
     @contextlib.contextmanager
     def _updating_marker(self) -> Iterator[None]:
@@ -174,11 +174,17 @@ class RedirectedPath:
                 )
 
 
-def _stamp(path: Path) -> list[tuple[int, int]]:
-    """Return a value that changes with each write to a database. A reader may create an empty write-ahead log."""
-    stamps = []
-    for name in (path, f"{path}-wal"):
-        with contextlib.suppress(OSError):
-            status = os.stat(name)  # noqa: PTH116
-            stamps += [(status.st_size, status.st_mtime_ns)] if status.st_size else []
-    return stamps
+def _may_have_tables(query: Query) -> bool:
+    try:
+        return bool(query(_ANY_TABLE))
+    except (errors.DbAccessorError, exceptions.Error):  # A client connects even while the cluster is down.
+        return True
+
+
+def _stamp(path: Path) -> tuple[int, int, int] | None:
+    """Return a value that changes when the file is written or replaced."""
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return status.st_ino, status.st_size, status.st_mtime_ns

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import atexit
 import contextlib
 import functools
-import inspect
 import logging
 import math
 import os
@@ -22,9 +20,10 @@ from dbaccessor import errors
 from dbaccessor.client.sync import shield
 from dbaccessor.dbapi import connecting as dbapi_connecting
 from dbaccessor.dbapi import exceptions
+from dbaccessor.dbapi.pragma_answers import WAIT_SECONDS
 from dbaccessor.embedded import launcher
 from dbaccessor.sql import statements
-from dbaccessor.sqlite3 import connecting, files, open_files
+from dbaccessor.sqlite3 import bypasses, connecting, files, marker, open_files
 from dbaccessor.sqlite3.redirected_path import RedirectedPath
 from dbaccessor.standalone import DEFAULT_DATABASE, settings
 from dbaccessor.standalone.program import clusters
@@ -82,37 +81,62 @@ def redirect(
 
     For several files, give a dict that maps each to the name of its database. All other files, and ":memory:", stay
     with the standard module. The other arguments are those of `dbaccessor.connect`. This call starts the member.
-    The first connection raises OperationalError if the file has data and the database has none.
 
-    If the file is missing, a marker takes its place, so that a process without the redirection fails.
-    Raises ProgrammingError if this process already has a database at that path open for writing.
+    A marker at the path makes a process without the redirection fail. Raises OperationalError if the path has a local
+    database, or the marker of another cluster, and ProgrammingError if this process has the file open for writing.
+    After any error, `sqlite3.connect` refuses the file until a later call succeeds.
     """
     # A member's process also runs the program's `sitecustomize`, and would otherwise start members recursively.
     if launcher.VARIABLE in os.environ:
         return Redirection([])
-    try:
-        cluster_options = {name: options[name] for name in options.keys() - _CONNECTION_OPTIONS}
-        cluster = settings.parse(directory, address, members, **cluster_options)
-    except errors.Refused as error:
-        raise exceptions.translate(error) from error
-    # The program may change its working directory before it connects.
-    paths = {"directory": cluster.directory, "secret": cluster.secret, "tls": cluster.tls}
-    arguments = {**options, **paths, "address": address, "members": members}
+    databases = dict(file) if isinstance(file, Mapping) else {file: database}
     with _lock:
-        targets: list[files.Target] = []
-        for name, database_name in file.items() if isinstance(file, Mapping) else [(file, database)]:
-            targets.append(_new_target(name, {**arguments, "database": database_name}, files.redirected + targets))
+        try:
+            cluster = _parse_settings(directory, address, members, options)
+            # The program may change its working directory before it connects.
+            paths = {"directory": cluster.directory, "secret": cluster.secret, "tls": cluster.tls}
+            arguments = {**options, **paths, "address": address, "members": members}
+            targets: list[files.Target] = []
+            for name, database_name in databases.items():
+                others = files.redirected + targets
+                targets.append(_new_target(name, cluster, {**arguments, "database": database_name}, others))
+        except Exception as error:
+            # Python only prints an error in `sitecustomize`, and then runs the program.
+            for name in databases:
+                _disable_path(name, error)
+            raise
         if not _patches:
             _patches.append((sqlite3.connect, _wrap_connect(sqlite3.connect)))
             _replace_in_modules(*_patches[0])
-            _watch_for_bypasses()
+            bypasses.watch()
         files.redirected.extend(targets)
-    member_since = _member_since(cluster)
+        for target in targets:
+            files.failed.pop(target.path, None)
     _start_member(cluster)
     deadline = time.monotonic() + min(_PROBE_SECONDS, options.get("start_seconds", math.inf))
     for target in targets:
-        target.local.begin(functools.partial(_has_tables, target, deadline), member_since)
+        target.local.begin(functools.partial(_has_tables, target, deadline))
     return Redirection(targets)
+
+
+def _parse_settings(
+    directory: Location | None, address: str | None, members: Members, options: Mapping[str, Any]
+) -> Settings:
+    try:
+        cluster_options = {name: options[name] for name in options.keys() - _CONNECTION_OPTIONS}
+        return settings.parse(directory, address, members, **cluster_options)
+    except errors.Refused as error:
+        raise exceptions.translate(error) from error
+
+
+def _disable_path(name: files.FileName, error: Exception) -> None:
+    """Keep this process from opening a file that could not be redirected, and any other from creating it."""
+    with contextlib.suppress(TypeError, ValueError, OSError):
+        if (path := _path_of(name)) is not None and files.find(path) is None:
+            files.failed[path] = str(error)
+            bypasses.watch()
+            if marker.size(path) is None:
+                marker.block(path)
 
 
 def _start_member(cluster: Settings) -> None:
@@ -124,17 +148,6 @@ def _start_member(cluster: Settings) -> None:
             log.error("%s", error)
 
 
-def _member_since(cluster: Settings) -> float | None:
-    """Return the oldest mtime in the member's directory, infinity if it is empty, or None if there is no member."""
-    if cluster.directory is None:
-        return None
-    with contextlib.suppress(OSError):
-        if cluster.directory.exists():
-            return min((path.lstat().st_mtime for path in cluster.directory.iterdir()), default=math.inf)
-        return math.inf
-    return None
-
-
 def _has_tables(target: files.Target, deadline: float) -> bool | None:
     seconds = max(_MIN_PROBE_SECONDS, deadline - time.monotonic())
     arguments: dict[str, Any] = dict(target.arguments, start_seconds=seconds, wait_seconds=seconds, stale_seconds=0)
@@ -144,20 +157,19 @@ def _has_tables(target: files.Target, deadline: float) -> bool | None:
         return None
 
 
-@atexit.register
-def _check_files() -> None:
-    for target in tuple(files.redirected):
-        target.local.check_file()
-        target.local.warn_if_never_opened()
-
-
-def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[files.Target]) -> files.Target:
+def _path_of(name: files.FileName) -> Path | None:
+    """Return the file that a library opens under this name, or None if the name is not that of a file."""
     # sqlite3 does not expand "~", but libraries such as diskcache do. `Path` would also change a URI.
     real_path = files.parse(os.path.expanduser(name)).path  # noqa: PTH111
-    path = Path(real_path) if real_path else None
-    database = arguments["database"]
     is_url = isinstance(name, str) and name.startswith("sqlite") and "://" in name
-    if path is None or path.is_dir() or is_url:
+    return None if not real_path or is_url or Path(real_path).is_dir() else Path(real_path)
+
+
+def _new_target(
+    name: files.FileName, cluster: Settings, arguments: dict[str, Any], others: list[files.Target]
+) -> files.Target:
+    database = arguments["database"]
+    if (path := _path_of(name)) is None:
         raise exceptions.ProgrammingError(f"{name!r} is not a file: pass the path that the library opens with sqlite3")
     if not isinstance(database, str) or not statements.is_database_name(database):
         raise exceptions.ProgrammingError(
@@ -172,12 +184,13 @@ def _new_target(name: files.FileName, arguments: dict[str, Any], others: list[fi
                 f"{path} and {other.path} would share the database {database}: give each its own `database`"
             )
     open_files.require_closed(path)
-    return files.Target(path, arguments, RedirectedPath(path))
+    local = RedirectedPath(path, cluster, database, arguments.get("wait_seconds", WAIT_SECONDS))
+    return files.Target(path, arguments, local)
 
 
 def _wrap_connect(original: Callable[..., sqlite3.Connection]) -> Callable[..., sqlite3.Connection]:
     def connect(database: Any, *arguments: Any, **keywords: Any) -> sqlite3.Connection:
-        is_redirected = files.find(database) is not None and not _is_our_own_call()
+        is_redirected = files.find(database) is not None and not bypasses.is_our_own_call()
         return (connecting.connect if is_redirected else original)(database, *arguments, **keywords)
 
     return staticmethod(functools.wraps(original)(connect))  # Like a built-in function, it never becomes a method.
@@ -188,27 +201,3 @@ def _replace_in_modules(old: object, new: object) -> None:
     for module_name, module in sys.modules.copy().items():
         if type(module) is types.ModuleType and module_name != "_sqlite3":  # Any access would load a lazy module.
             vars(module).update({name: new for name, value in vars(module).copy().items() if value is old})
-
-
-@functools.cache
-def _watch_for_bypasses() -> None:
-    """Refuse any other way to open a redirected file, because its writes would never reach the cluster."""
-
-    def check(event: str, arguments: tuple[Any, ...]) -> None:
-        if event == "sqlite3.connect" and (target := files.find(arguments[0])) and not _is_our_own_call():
-            raise exceptions.NotSupportedError(
-                f"{target.path} is redirected, but this call would open the local file. Call redirect before importing"
-                " the library. Use sqlite3.connect instead of sqlite3.Connection, and super() in a subclass"
-            )
-
-    sys.addaudithook(check)  # Python cannot remove it. Without redirected files, it does nothing.
-
-
-def _is_our_own_call() -> bool:
-    """Return whether this package is opening the file to import or inspect it. A tracer may have wrapped the call."""
-    frame = inspect.currentframe()
-    while frame is not None:
-        if str(frame.f_globals.get("__name__")).startswith((files.__name__, "dbaccessor.backup.")):
-            return True
-        frame = frame.f_back
-    return False

@@ -64,10 +64,13 @@ def test_a_program_moves_to_a_cluster_with_its_data(tmp_path, folder, has_starte
     if has_started_too_early:
         command = re.search(r"`(dbaccessor import .*?)`", run("redirected.py").stderr)[1]
     else:
-        command = re.search(r"^dbaccessor import .*", page, re.MULTILINE)[0]
+        command = re.search(r"^ *(dbaccessor import .*)", page, re.MULTILINE)[1]
     imported = run("-m", *command.split())
 
     assert imported.returncode == 0, imported.stderr
+    assert "move the file away" in run("redirected.py").stderr
+    move = re.search(r"^ *(mv notes.db .*)", (ROOT / "docs/how-to/sqlite3.md").read_text(), re.MULTILINE)[1]
+    subprocess.run(["sh", "-c", move], cwd=tmp_path, check=True)
     assert run("notes.py").stdout == "2\n"
     assert run("redirected.py").stdout == "[('old',), ('buy milk',)]\n"
 
@@ -99,7 +102,6 @@ def test_a_server_with_its_own_command_writes_to_the_cluster(tmp_path, folder, c
             member_processes.kill(tmp_path / "data")
 
     assert stored == 10, said
-    assert "never opened" not in said
 
 
 @pytest.mark.long
@@ -142,3 +144,23 @@ print(sqlite3.connect("wiki.db").execute("SELECT * FROM t").fetchall())
 
     assert done.stdout == "[(7,)]\n", done.stderr
     assert marker.is_marker(tmp_path / "wiki.db")
+
+
+@pytest.mark.parametrize(
+    ("folder", "mistake"),
+    [("tests/golden/released-docs", "secret='missing.json'"), ("docs/how-to", "secret=undefined_name")],
+    ids=["released", "today"],
+)
+def test_a_service_fails_if_sitecustomize_does(tmp_path, folder, mistake):
+    save_programs(folder, tmp_path)
+    module = tmp_path / "sitecustomize.py"
+    module.write_text(
+        module.read_text().replace("/srv/wiki", str(tmp_path)).replace("address=", f"{mistake}, address=")
+    )
+    line = [sys.executable, "-c", "import sqlite3; sqlite3.connect('wiki.db').execute('CREATE TABLE t (a)')"]
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(tmp_path), str(ROOT / "lib")])}
+
+    done = subprocess.run(line, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=90)
+
+    assert done.returncode == 1, done.stderr
+    assert not (tmp_path / "wiki.db").exists()

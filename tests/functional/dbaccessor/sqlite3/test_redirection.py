@@ -14,7 +14,7 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi
-from dbaccessor.sqlite3 import marker, redirect, redirection
+from dbaccessor.sqlite3 import marker, redirect
 from dbaccessor.standalone import member_client
 from message_facts import with_facts
 from plugins import library_version
@@ -135,15 +135,15 @@ def test_the_log_of_a_database_that_was_moved_away_does_not_open_the_path(empty,
     assert [path.read_bytes() for path in Path().glob("app.db-wal.*")] == ([content] if has_frames else [])
 
 
-def test_a_file_that_is_moved_away_is_marked_at_the_next_write(empty):
-    run("app.db", SETUP)
-    fill(empty)
+def test_a_deleted_marker_is_replaced_at_the_next_write(empty):
     with redirect("app.db", **empty), contextlib.closing(sqlite3.connect("app.db")) as db:
-        Path("app.db").rename("old.db")
+        origin = marker.read_origin(Path("app.db"))
+        Path("app.db").unlink()
 
-        db.executescript("INSERT INTO t VALUES (2)")
+        db.executescript(SETUP)
 
         assert "only marks" in run_in_another_process(SETUP)
+        assert marker.read_origin(Path("app.db")) == origin != marker.UNUSED
 
 
 def test_the_marker_stays_while_another_process_redirects_the_path(empty):
@@ -188,30 +188,35 @@ def test_a_program_that_has_found_no_file_cannot_drop_rows_before_it_writes_any(
         db.executescript("CREATE TABLE new (a); INSERT INTO new SELECT a FROM t; DROP TABLE t")
 
 
-@pytest.mark.parametrize("journal_mode", ["DELETE", "WAL"])
-def test_a_real_file_stays_unchanged_and_a_write_to_it_is_reported(empty, caplog, journal_mode):
-    run("app.db", f"PRAGMA journal_mode = {journal_mode}; CREATE TABLE t (a)")
+@pytest.mark.parametrize("script", [SETUP, "PRAGMA journal_mode = WAL"])
+def test_a_local_database_is_refused_until_it_is_moved_away(empty, script):
+    run("app.db", script)
     content = Path("app.db").read_bytes()
     fill(empty)
 
+    with pytest.raises(sqlite3.OperationalError, match=with_facts("app.db", "import", "move")):
+        redirect("app.db", **empty)
+    with pytest.raises(sqlite3.OperationalError, match="redirect failed"):
+        sqlite3.connect("app.db")
+
+    assert Path("app.db").rename("old.db").read_bytes() == content
+    assert not is_replicated(sqlite3.connect("old.db"))
+    with redirect("app.db", **empty):
+        assert is_replicated(sqlite3.connect("app.db"))
+    assert not is_replicated(sqlite3.connect("app.db"))
+
+
+def test_a_local_database_that_replaces_the_marker_stops_connections_and_writes(empty):
     with redirect("app.db", **empty), contextlib.closing(sqlite3.connect("app.db")) as db:
-        db.executescript("INSERT INTO t VALUES (2)")
-        assert (Path("app.db").read_bytes(), caplog.messages) == (content, [])
-        assert run_in_another_process("INSERT INTO t VALUES (3)") == ""
-        db.executescript("INSERT INTO t VALUES (4)")
-        assert "writes that are not on the cluster" in caplog.text
+        run("new.db", SETUP)
+        Path("new.db").rename("app.db")
 
-    assert run_in_another_process("SELECT * FROM t") == ""
+        for attempt in (lambda: db.executescript(SETUP), lambda: sqlite3.connect("app.db")) * 2:
+            with pytest.raises(sqlite3.OperationalError, match="is a local database"):
+                attempt()
 
-
-def test_a_write_to_the_file_between_two_runs_is_reported(caplog):
-    Path("data").mkdir()
-    Path("data/lock").touch()
-    os.utime("data/lock", (0, 0))
-    run("app.db", "CREATE TABLE t (a)")
-
-    with redirect("app.db", "data"):
-        assert "writes that are not on the cluster" in caplog.text
+        Path("app.db").rename("new.db")
+        db.executescript(SETUP)
 
 
 @pytest.mark.parametrize(("mask", "group_write"), [(0o077, 0), (0o002, 0o020)], ids=["077", "002"])
@@ -260,7 +265,7 @@ with dbaccessor.sqlite3.redirect("app.db", **json.loads(sys.argv[1])):
 
 def test_redirect_starts_the_member_without_waiting_for_the_others():
     members = [f"127.80.{os.getpid() % 250}.{n}" for n in (21, 22, 23)]
-    run("app.db", "CREATE TABLE t (a)")  # With a file, `redirect` has nothing to ask the cluster.
+    Path("app.db").touch()  # With a file, `redirect` has nothing to ask the cluster.
 
     try:
         with redirect("app.db", "data", members[0], members):
@@ -277,21 +282,6 @@ def test_deleting_the_marker_warns_that_the_tables_stay(empty, caplog):
         run("app.db", "SELECT * FROM t")
 
     assert "app.db was deleted" in caplog.text
-
-
-def test_marker_is_removed_with_a_warning_when_the_member_starts_over(empty, monkeypatch, caplog):
-    monkeypatch.setattr(redirection, "_PROBE_SECONDS", 60)
-    with redirect("app.db", **empty):
-        run("app.db", SETUP)
-        content = Path("app.db").read_bytes()
-    Path("app.db").write_bytes(content)
-
-    try:
-        with redirect("app.db", "data", f"127.80.{os.getpid() % 250}.24"):
-            assert not Path("app.db").exists()
-            assert "an empty database" in caplog.text
-    finally:
-        dbaccessor.close_all()
 
 
 @pytest.mark.parametrize("mode", ["ro", "rw"])
@@ -311,23 +301,24 @@ def test_a_read_only_uri_refuses_writes(empty):
         run("file:app.db?mode=ro", "PRAGMA query_only = OFF; CREATE TABLE u (a)")
 
 
-def test_a_file_with_data_needs_an_import_while_the_cluster_has_none(empty):
-    run("app.db", "CREATE TABLE t (a)")
+def test_connect_needs_an_import_while_only_the_file_of_that_name_has_data(empty):
+    run("main", "CREATE TABLE t (a)")
 
-    with redirect("app.db", **empty):
-        remedies = r"\.dump \| dbaccessor sql DIRECTORY --database main .* import DIRECTORY \S+/app.db --database main"
-        with pytest.raises(sqlite3.OperationalError, match=remedies):
-            sqlite3.connect("app.db")
-        with contextlib.closing(dbapi.connect(**empty)) as db:
-            db.executescript("CREATE TABLE t (a)")
-        assert is_replicated(sqlite3.connect("app.db"))
+    remedies = r"\.dump \| dbaccessor sql DIRECTORY --database main .* import DIRECTORY \S+/main --database main"
+    with pytest.raises(sqlite3.OperationalError, match=remedies):
+        dbaccessor.sqlite3.connect("main", **empty)
+    fill(empty)
+    assert is_replicated(dbaccessor.sqlite3.connect("main", **empty))
 
 
-def test_a_file_without_tables_needs_no_import(empty):
-    run("app.db", "PRAGMA journal_mode = WAL")
+@pytest.mark.parametrize("opened", ["cache.sqlite", "cache.db", "cache/cache.db"])
+def test_a_file_that_a_library_derives_from_the_redirected_name_is_refused(empty, opened):
+    with redirect("cache", **empty):
+        Path(opened).parent.mkdir(exist_ok=True)
 
-    with redirect("app.db", **empty):
-        assert is_replicated(sqlite3.connect("app.db"))
+        with pytest.raises(sqlite3.ProgrammingError, match=with_facts(opened, "redirect")):
+            sqlite3.connect(opened)
+        assert not is_replicated(sqlite3.connect("cache.backup"))
 
 
 def test_a_call_that_bypasses_the_redirection_is_refused(empty):
@@ -339,22 +330,42 @@ def test_a_call_that_bypasses_the_redirection_is_refused(empty):
                 opener("app.db")
 
 
-@pytest.mark.parametrize(
-    ("file", "problem"),
-    [
-        (":memory:", "is not a file"),
-        (".", "is not a file"),
-        ({"a.db": "a/b"}, "is not a valid database name"),
-        ({"a.db": "a", "./a.db": "b"}, "already redirected"),
-        ("sqlite:///a.db", "not a file"),
-        ({"a.db": "main", "b.db": "main"}, "would share the database main"),
-    ],
-)
-def test_invalid_call_redirects_nothing(file, problem):
-    with pytest.raises(sqlite3.ProgrammingError, match=problem):
+@pytest.mark.parametrize("file", [":memory:", ".", "sqlite:///a.db"])
+def test_only_a_file_can_be_redirected(file):
+    with pytest.raises(sqlite3.ProgrammingError, match="is not a file"):
         redirect(file, "data")
 
-    assert not is_replicated(sqlite3.connect("a.db"))
+    assert os.listdir() == []
+
+
+@pytest.mark.parametrize(
+    ("file", "options", "problem"),
+    [
+        ({"a.db": "a/b"}, {}, "is not a valid database name"),
+        ({"a.db": "a", "./a.db": "b"}, {}, "already redirected"),
+        ({"b.db": "main", "app.db": "main"}, {}, "would share the database main"),
+        ("app.db", {"address": "127.0.0.1", "secret": "missing.json"}, "secret"),
+        ("app.db", {"secrte": "authority.json"}, "unknown option"),
+    ],
+)
+def test_no_process_can_use_the_file_after_a_failed_call(file, options, problem):
+    with pytest.raises((sqlite3.ProgrammingError, TypeError), match=problem):
+        redirect(file, "data", **options)
+
+    for name in [file] if isinstance(file, str) else file:
+        with pytest.raises(sqlite3.OperationalError, match=f"redirect failed: .*{problem}"):
+            sqlite3.connect(name)
+    assert "app.db" not in file or run_in_another_process(SETUP)
+    assert not is_replicated(sqlite3.connect("other.db"))
+
+
+def test_a_failed_call_leaves_an_earlier_redirection_alone(empty):
+    with redirect("app.db", **empty):
+        with pytest.raises(sqlite3.ProgrammingError, match="already redirected"):
+            redirect("app.db", **empty)
+        assert is_replicated(sqlite3.connect("app.db"))
+
+    assert not is_replicated(sqlite3.connect("app.db"))
 
 
 @pytest.mark.parametrize(
@@ -373,9 +384,7 @@ def test_redirect_is_refused_while_the_file_is_open(empty, script):
         early.executescript(script)
 
         with pytest.raises(sqlite3.ProgrammingError, match=with_facts("app.db", "open")):
-            redirect({"other.db": "other", "app.db": "main"}, **empty)
-
-    assert not is_replicated(sqlite3.connect("other.db"))
+            redirect("app.db", **empty)
 
 
 def test_an_earlier_connection_to_an_empty_file_cannot_write(empty):
@@ -389,29 +398,3 @@ def test_an_earlier_connection_to_an_empty_file_cannot_write(empty):
 def test_an_open_temporary_file_can_be_redirected(empty, tmp_path):
     with tempfile.NamedTemporaryFile(dir=tmp_path) as file, redirect(file.name, **empty):
         assert is_replicated(sqlite3.connect(file.name))
-
-
-@pytest.mark.filterwarnings("ignore::ResourceWarning")
-def test_neither_a_dropped_connection_nor_a_reader_prevents_redirect(empty, caplog):
-    fill(empty)
-    sqlite3.connect("app.db").executescript(SETUP)
-
-    with contextlib.closing(sqlite3.connect("file:app.db?mode=ro", uri=True)), redirect("app.db", **empty):
-        assert is_replicated(sqlite3.connect("app.db"))
-
-    assert "opened for reading" in caplog.text
-
-
-def test_the_exit_warns_of_a_path_that_neither_the_process_nor_its_child_has_opened(empty):
-    program = f"""
-import os, sqlite3, dbaccessor.sqlite3
-from pathlib import PosixPath
-dbaccessor.sqlite3.redirect({{"wrong.db": "wrong", "app.db": "main"}}, **{empty!r})
-os.wait() if os.fork() else sqlite3.connect("app.db").close()
-"""
-    environment = {**os.environ, "PYTHONPATH": str(Path(dbaccessor.__file__).parents[1])}
-
-    done = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, timeout=90)
-
-    (warning,) = (line for line in done.stderr.splitlines() if "never opened" in line)
-    assert "wrong.db" in warning

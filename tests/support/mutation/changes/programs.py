@@ -47,7 +47,7 @@ CHANGES = (
     ),
     Change(
         "a library writes into a redirected file, past the cluster",
-        "dbaccessor.sqlite3.redirection:_watch_for_bypasses",
+        "dbaccessor.sqlite3.bypasses:watch",
         "lambda: None",
         "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_call_that_bypasses_the_redirection_is_refused",
     ),
@@ -55,13 +55,43 @@ CHANGES = (
         "a program starts with an empty database, although its file has data",
         "dbaccessor.sqlite3.files:_has_data",
         "lambda path: False",
-        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_file_with_data_needs_an_import_while_the_cluster_has_none",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_connect_needs_an_import_while_only_the_file_of_that_name_has_data",
     ),
     Change(
         "a worker process commits to a local file at the redirected path",
         "dbaccessor.sqlite3.marker:place",
-        "unblock",
+        "lambda path, origin=None: unblock(path)",
         "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_process_without_the_redirection_fails",
+    ),
+    Change(
+        "a worker process commits to the old file at the redirected path",
+        "dbaccessor.sqlite3.redirected_path:RedirectedPath._refuse_local_database",
+        "lambda self: None",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_local_database_is_refused_until_it_is_moved_away",
+    ),
+    Change(
+        "a service runs on a local file after redirect has failed",
+        "dbaccessor.sqlite3.redirection:_disable_path",
+        "lambda name, error: None",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_no_process_can_use_the_file_after_a_failed_call",
+    ),
+    Change(
+        "a redirected program bootstraps a second cluster",
+        "dbaccessor.sqlite3.cluster_check:before_start",
+        "lambda path, cluster: None",
+        "tests/functional/dbaccessor/sqlite3/test_cluster_check.py::test_a_new_directory_is_refused_before_its_member_starts",
+    ),
+    Change(
+        "a redirected program commits to another cluster",
+        "dbaccessor.sqlite3.cluster_check:after_connecting",
+        "lambda *arguments: None",
+        "tests/functional/dbaccessor/sqlite3/test_cluster_check.py::test_a_client_of_another_cluster_is_refused",
+    ),
+    Change(
+        "a program that swaps the URL's driver commits to a local file",
+        "dbaccessor.frameworks.dialect:_refuse_swapped_driver",
+        'event.remove(Engine, "engine_connect", original)',
+        "tests/functional/dbaccessor/frameworks/test_sqlalchemy.py::test_a_url_whose_driver_was_swapped_is_refused",
     ),
     Change(
         "a restarted program finds no file, and runs its first-time setup again",
@@ -72,7 +102,7 @@ CHANGES = (
     Change(
         "the first-time setup of a second machine drops the rows of the first",
         "dbaccessor.sqlite3.redirected_path:RedirectedPath.check_write",
-        "lambda self, statement, query: None",
+        "lambda self, statement, client, query: None",
         "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_program_that_has_found_no_file_cannot_drop_rows_before_it_writes_any",
     ),
     Change(
