@@ -72,7 +72,7 @@ def test_the_directory_of_another_cluster_is_refused(alone, empty):
 def test_a_client_of_another_cluster_is_refused(empty):
     marker.place(MARKER, marker.Origin("0a1b"))
 
-    assert has_facts(run_program(**empty), "0a1b", "`members`", "delete")
+    assert has_facts(str(run_program(**empty)), "0a1b", "`members`", "delete")
 
     MARKER.unlink()
     assert [run_program(**empty), run_program(**empty)] == [1, 2]
