@@ -52,7 +52,7 @@ class CommitBarrier:
             if not (isinstance(refusal, RefusedByPeer) and admission.is_expelled(me, refusal.answer)):
                 raise
 
-    async def log_problem(self, identity: Identity) -> str | None:
+    async def log_problem(self, identity: Identity, commit_index: int = 0) -> str | None:
         """Return why the node must not start with its log, or None. Raises NotReady or DialError if unsure."""
         leader = self.cluster_view().leader_answer
         directory = self.data_dir
@@ -61,11 +61,11 @@ class CommitBarrier:
             async def ask(index: int) -> log_comparison.Entry | None:
                 return (await self.dialer.ask(address, index)).entry
 
-            if not await log_comparison.contradiction(directory, identity.name, ask):
+            if not await log_comparison.contradiction(directory, identity.name, ask, commit_index):
                 return None
             # A deposed leader has an old log. The commit proves that this leader's log is current, so compare again.
             await self.require(leader.name)
-            return await log_comparison.contradiction(directory, identity.name, ask)
+            return await log_comparison.contradiction(directory, identity.name, ask, commit_index)
         hold_seconds = self.dialer.timing.hold_seconds
         peers = self.peers.peers(ClusterIdentity(identity.cluster_uuid))
         pending_ids = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]

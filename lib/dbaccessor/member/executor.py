@@ -35,7 +35,7 @@ from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import Dialer, RefusedByPeer
 from dbaccessor.network.handshake import MembershipRequest
-from dbaccessor.state import disk_changes
+from dbaccessor.state import commit_record, disk_changes
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Epoch, Identity, Tentative
 from dbaccessor.state.store import Store
@@ -323,13 +323,14 @@ class Executor:
         self.records.announce_again()
         latency_ms = self._conf.network_latency_ms
         self.advertisement.use_latency(latency_ms)
-        if problem := await self.commit_barrier.log_problem(identity):
+        committed = await asyncio.to_thread(commit_record.read, self.store.state_dir, identity)
+        if problem := await self.commit_barrier.log_problem(identity, committed.index):
             self.damage = problem
             raise errors.Refused(problem)
         try:
             if missing := self.store.missing_entries():
                 raise errors.Refused(missing)
-            await self.node.start(identity, latency_ms, self.raft_dialer.connect)
+            await self.node.start(identity, latency_ms, self.raft_dialer.connect, committed)
             self.damage = self._full_disk_error = ""
             self.disk.record_start()
             await self._skip_terms()

@@ -17,10 +17,12 @@ from dbaccessor.dqlite import local_node, native
 from dbaccessor.dqlite.local_node import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
 from dbaccessor.dqlite.raft import guards
+from dbaccessor.dqlite.raft.entries import Committed
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.member import watchdog
 from dbaccessor.member.raft_watch import RaftWatch
 from dbaccessor.network.raft_terms import Terms
+from dbaccessor.state import commit_record
 from dbaccessor.state.identity import Identity
 
 log = logging.getLogger(__name__)
@@ -97,7 +99,9 @@ class NodeManager:
         """Return whether a call into libdqlite is hanging. If so, do not touch the node or its data before `finish`."""
         return self._pending_call is not None and not self._pending_call.done()
 
-    async def start(self, identity: Identity, latency_ms: int, connect: Callable[[str], int]) -> None:
+    async def start(
+        self, identity: Identity, latency_ms: int, connect: Callable[[str], int], committed: Committed | None = None
+    ) -> None:
         """Start the node. Raises DbAccessorError if it did not start, RuntimeError if a new process is needed."""
         assert self._node is None
         node = Node(
@@ -110,6 +114,7 @@ class NodeManager:
         )
         # Create `Terms` before the node listens, because it has to see every raft message to the node.
         terms = self.terms = Terms(identity.dqlite_id, self._guards.new_indexes(node.commit_index))
+        terms.following.committed = committed or Committed()
         self.identity = identity
         call = self._call(node, node.start)
         try:
@@ -162,6 +167,8 @@ class NodeManager:
     async def stop(self, limit_seconds: float = _STOP_SECONDS) -> None:
         """Stop the node, and wait for its threads. On a timeout, `stuck` becomes true. Raises DbAccessorError."""
         node = self._node
+        identity = self.identity
+        commit_index = None if identity is None else self.commit_index()
         self._node = None
         if self.local is not None:
             self.local.close()
@@ -174,7 +181,13 @@ class NodeManager:
         watchdog.suspend()
         if node is None or self.stuck:
             return
-        call = self._call(node, node.stop)
+
+        def record_and_stop() -> None:
+            if identity is not None and commit_index is not None:
+                commit_record.save(self._directory.parent, identity, commit_index)
+            node.stop()
+
+        call = self._call(node, record_and_stop)
         await asyncio.wait({call}, timeout=limit_seconds)
         if not call.done():
             log.error(

@@ -5,6 +5,7 @@
 | raft has stopped: a write of its term failed, or the leader lacks committed entries | the node ignores messages |
 | a leader's snapshot was not installed. libdqlite then acknowledges it anyway | the node has rejected the snapshot |
 | the node's log does not match the leader's | the node rejects every message |
+| the leader lacks entries that were committed before the node started | the proxy withholds the leader's messages |
 
 The engine itself reports that raft has stopped, for example for lack of memory, so no leader is needed to detect that.
 If the cause is a failed write, `state.disk_health` decides when to restart, and this module is inactive.
@@ -31,6 +32,7 @@ from dbaccessor.timing import Timing
 STOPPED: Final = "Raft has stopped in its node"
 NOT_INSTALLED: Final = "its node could not install the leader's snapshot"
 REFUSING: Final = "its node rejects all of the leader's entries"
+CONTRADICTED: Final = "the leader lacks entries that its node has committed"
 
 # A healthy node follows a leader as soon as it has received the leader's first message, which may take seconds if the
 # message is large. A node therefore counts as ignoring its leader only after this time and this many messages.
@@ -125,6 +127,8 @@ class RaftWatch:
 
 
 def _find_fault(following: Following, timing: Timing) -> str:
+    if following.is_contradicted:
+        return CONTRADICTED
     if following.install_failed:
         return NOT_INSTALLED
     is_refusing = following.refused >= _MIN_REFUSALS and following.refusing_seconds >= timing.refusing_seconds

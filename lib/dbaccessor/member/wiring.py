@@ -22,6 +22,7 @@ from dbaccessor.member import guard_choice
 from dbaccessor.member.address_watch import AddressWatch
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.commit_barrier import CommitBarrier
+from dbaccessor.member.commit_recorder import CommitRecorder
 from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.deleted_databases import DeletedDatabases
 from dbaccessor.member.executor import Executor
@@ -289,6 +290,7 @@ class Parts:
             self.addresses,
             self._roles,
             self.records,
+            CommitRecorder(self.store.state_dir, self.node),
             self._duties,
             self.charm_hooks,
             self._wal,

@@ -24,3 +24,11 @@ class Entry:
     term: int
     begin: int
     checksum: int
+
+
+@dataclass(frozen=True)
+class Committed:
+    """All entries up to `index` are committed, and none of them has a later term than `term`."""
+
+    index: int = 0
+    term: int = 0

@@ -8,12 +8,19 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
+from dbaccessor.dqlite.raft.entries import Committed
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESULT, INSTALL_SNAPSHOT, Message
+
+
+class Contradicted(ConnectionError):
+    """A leader's message would overwrite committed entries. Close the connection before the node reads it."""
 
 
 class Following:
     """The node's replication state during one run. The proxy's thread updates it, and any thread may read it.
 
+    - `committed`: the entries that were known to be committed when the node started. libdqlite protects later ones
+    - `is_contradicted`: a leader has other entries in their place
     - `offered`: the index of the last snapshot that a leader has begun to send, 0 for none
     - `install_failed`: the node has dropped its log for a snapshot, and could not write or load that snapshot
     - `sent`: how many messages of any kind the node has sent
@@ -24,6 +31,8 @@ class Following:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.offered = self.sent = self.unanswered = self.accepted = self.refused = 0
+        self.committed = Committed()
+        self.is_contradicted = False
         self.install_failed = False
         self.refusing_seconds = 0.0
         self._clock = clock
@@ -32,11 +41,23 @@ class Following:
         self._asked_index = 0  # The index before the entries of the last AppendEntries.
 
     def record_received(self, message: Message) -> None:
+        """Record a message before the node reads it. Raises Contradicted."""
         if message.kind == INSTALL_SNAPSHOT:
             self.offered, self._is_installing = message.words[1], True
         elif message.kind == APPEND_ENTRIES:
+            self._check_committed(message)
             self._asked_index = message.words[1]
             self.unanswered += 1
+
+    def _check_committed(self, append: Message) -> None:
+        _, previous_index, previous_term, _, count = append.words[:5]
+        if not self.committed.index or previous_index > self.committed.index:
+            return
+        covered_count = min(count, self.committed.index - previous_index)
+        term = append.words[3 + 2 * covered_count] if covered_count else previous_term
+        if term > self.committed.term:
+            self.is_contradicted = True
+            raise Contradicted(f"the leader lacks the committed entry {previous_index + covered_count}")
 
     def record_sent(self, message: Message) -> None:
         self.sent, self.unanswered = self.sent + 1, 0

@@ -23,7 +23,7 @@ _ATTEMPTS = 5
 # enough, because a leader that is cut off appends only one entry for each database with a waiting writer.
 _MAX_UNCOMMITTED = 64
 # Replaces _MAX_UNCOMMITTED if the whole cluster has restarted since the log was written. It is lower, because the
-# leader's disk may have been rolled back: the entries that it lacks were then committed, and must be saved in aside/.
+# leader's disk may have been rolled back, and the node may have crashed before it recorded its last commits.
 _MAX_AFTER_A_STOP = 4
 # When a whole cluster restarts, its raft term jumps to a new multiple of this number. Each election then adds one.
 TERMS_OF_A_START = 1 << 16
@@ -77,10 +77,13 @@ def _entries(directory: Path, listing: Listing, index: int) -> Iterator[tuple[in
                     position += 1
 
 
-async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitable[Entry | None]]) -> str | None:
+async def contradiction(
+    directory: Path, name: str, ask: Callable[[int], Awaitable[Entry | None]], commit_index: int = 0
+) -> str | None:
     """Return why the stopped node `name` must not follow the current leader, or None if it may.
 
     `ask` returns what `find` returns for the leader's log, or None if the leader's version cannot answer.
+    `commit_index` is the node's recorded commit index. The leader must not have replaced any entry up to it.
     """
     last = await asyncio.to_thread(disk_log.last_entry_on_disk, directory)
     if last is None or not last.index:
@@ -88,26 +91,26 @@ async def contradiction(directory: Path, name: str, ask: Callable[[int], Awaitab
     if await asyncio.to_thread(membership.voters, directory) == (name,):
         return "its log lists no other voter, but another node is the leader"
     # All entries in a snapshot were committed.
-    committed_term, committed_index, *_ = Listing.of(directory).snapshot
+    snapshot_term, snapshot_index, *_ = Listing.of(directory).snapshot
     index = last.index
     limit = _MAX_UNCOMMITTED
-    while index >= max(committed_index, last.index - limit, 1):
+    while index >= max(snapshot_index, commit_index, last.index - limit, 1):
         leader_entry = await ask(index)
         if leader_entry is not None and leader_entry.term // TERMS_OF_A_START != last.term // TERMS_OF_A_START:
             limit = _MAX_AFTER_A_STOP
         if leader_entry is None and index == last.index:
             return None  # The leader has this entry only in a snapshot, and will send the snapshot.
-        if leader_entry is None or leader_entry.index < committed_index:
+        if leader_entry is None or leader_entry.index < snapshot_index:
             break
         local_entry = await asyncio.to_thread(find, directory, leader_entry.index)
         local_position = local_entry and (local_entry.index, local_entry.term)
-        if leader_entry.index == committed_index and local_position != (committed_index, committed_term):
+        if leader_entry.index == snapshot_index and local_position != (snapshot_index, snapshot_term):
             local_entry = None  # The snapshot has replaced this entry's segment, which the next start removes.
-        if local_entry is None and leader_entry.index > committed_index:
+        if local_entry is None and leader_entry.index > snapshot_index:
             return None  # The node's own log is unreadable. Let the node start: the library will report why.
         if local_entry is None or local_entry.term == leader_entry.term:
             if (
-                leader_entry.term == committed_term
+                leader_entry.term == snapshot_term
                 if local_entry is None
                 else local_entry.checksum == leader_entry.checksum
             ):

@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import re
 import signal
 
 import pytest
 
 from clusters.loopback import Cluster
-from clusters.offline import hactl, insert, lead, rows
+from clusters.offline import database, hactl, insert, lead, rows
+from dbaccessor import errors
+from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.modes import Mode
+from dbaccessor.state import commit_record
+from dbaccessor.state.store import Store
 from system.typed_commands import block
 
 pytestmark = pytest.mark.long
@@ -84,6 +90,93 @@ def test_frozen_member_takes_the_rows_of_two_rolled_back_members(cluster: Cluste
     for n in range(3):
         asyncio.run(lead(cluster, n))
         assert rows(cluster, range(3)) == list(range(1, 20)), f"controller {n} leads"
+
+
+def recorded_index(cluster: Cluster, n: int) -> int:
+    return commit_record.read(cluster.state_dir(n), Store(cluster.state_dir(n)).identity()).index
+
+
+@pytest.mark.parametrize("starts", ["after the election", "before the election"])
+def test_single_commit_that_two_rolled_back_members_lack_is_put_aside(cluster: Cluster, starts: str):
+    cluster.form(3)
+    insert(cluster, range(3), [1])
+    for n in (0, 1):
+        cluster.snapshot(n)
+    cluster.wait(lambda: whole(cluster), "all serve again")
+    insert(cluster, range(3), [2])
+    log = cluster.state_dir(2) / "dqlite"
+    cluster.wait(lambda: recorded_index(cluster, 2) == disk_log.last_entry_on_disk(log).index, "the commit is recorded")
+    cluster.kill(0, 1, 2)
+    for n in (0, 1):
+        cluster.set_back(n)
+    if starts == "before the election":  # Its node is then running, and has had no leader to compare its log with.
+        (cluster.root / "2.log").unlink()
+        cluster.start(2)
+        cluster.wait(lambda: re.search(r"node \S+ is running", (cluster.root / "2.log").read_text()), "its node runs")
+        cluster.freeze(2)
+    cluster.start(0, 1)
+    cluster.wait(lambda: cluster.serving(0, 1), "the two go on")
+
+    if starts == "before the election":
+        cluster.signal(2, signal.SIGCONT)
+    else:
+        cluster.start(2)
+
+    cluster.wait(lambda: whole(cluster), "it has its vote again")
+    assert rows(cluster, range(3)) == [1]
+    (kept,) = (cluster.state_dir(2) / "aside").iterdir()
+    cluster.kill(0, 1, 2)
+    command = block("recover", "Roll back a disk").replace("OLD", f"DIR/aside/{kept.name}")
+    done = hactl(*command.replace("DIR", str(cluster.state_dir(2))).split()[1:])
+    assert done.returncode == 0, done.stdout + done.stderr
+    cluster.start(2)
+    assert rows(cluster, [2]) == [1, 2]
+
+
+@pytest.mark.parametrize("has_uncommitted_entry", [False, True])
+def test_power_cut_under_load_puts_nothing_aside(cluster: Cluster, has_uncommitted_entry: bool):
+    cluster.form(3)
+    insert(cluster, range(3), [0])
+    leader = cluster.leader(0)
+    followers = [n for n in range(3) if n != leader]
+    acknowledged = [0]
+
+    async def write() -> None:
+        with contextlib.closing(database(cluster, range(3))) as db, contextlib.suppress(errors.DbAccessorError):
+            for value in range(1, 1_000_000):
+                await db.execute("INSERT INTO t VALUES (?)", (value,), deadline_seconds=3)
+                acknowledged.append(value)
+
+    def cut_power() -> None:
+        before = recorded_index(cluster, leader)
+        cluster.wait(lambda: recorded_index(cluster, leader) > before + 20, "rows are being written")
+        if has_uncommitted_entry:
+            for n in followers:
+                cluster.freeze(n)
+            logs = [cluster.state_dir(n) / "dqlite" for n in (leader, *followers)]
+
+            def is_leader_ahead() -> bool:
+                own, *others = (disk_log.last_entry_on_disk(log).index for log in logs)
+                return recorded_index(cluster, leader) + 1 >= own > max(others)
+
+            with contextlib.suppress(AssertionError):  # A follower may have been frozen just after storing the entry.
+                cluster.wait(is_leader_ahead, "only the leader has the last entry", 2)
+        cluster.kill(0, 1, 2)
+
+    async def story() -> None:
+        await asyncio.gather(write(), asyncio.to_thread(cut_power))
+
+    asyncio.run(story())
+    identities = [Store(cluster.state_dir(n)).identity() for n in range(3)]
+    cluster.start(*followers)
+    cluster.wait(lambda: cluster.serving(*followers), "the followers go on")
+
+    cluster.start(leader)
+
+    cluster.wait(lambda: whole(cluster), "all serve again")
+    assert [Store(cluster.state_dir(n)).identity() for n in range(3)] == identities
+    assert not list(cluster.root.glob("*/aside"))
+    assert set(acknowledged) <= set(rows(cluster, range(3)))
 
 
 def test_first_member_rolled_back_to_single_member_state_rejoins(cluster: Cluster):

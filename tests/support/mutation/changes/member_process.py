@@ -37,4 +37,17 @@ CHANGES = (
         "lambda self: None",
         "tests/unit/dbaccessor/state/test_store.py::test_linked_data_directory_is_not_replaced_but_one_in_a_linked_state_directory_is",
     ),
+    Change(
+        "a returning member discards a few commits that a rolled-back majority lacks",
+        "dbaccessor.dqlite.raft.log_comparison:contradiction",
+        "lambda directory, name, ask, commit_index=0: original(directory, name, ask)",
+        "tests/unit/dbaccessor/dqlite/raft/test_log_comparison.py"
+        "::test_leader_must_not_replace_an_entry_up_to_the_commit_index",
+    ),
+    Change(
+        "a rolled-back majority overwrites the commits of a member that started before the election",
+        "dbaccessor.dqlite.raft.following:Following._check_committed",
+        "lambda *_: None",
+        "tests/unit/dbaccessor/state/test_commit_record.py::test_leader_may_only_overwrite_entries_after_the_record",
+    ),
 )

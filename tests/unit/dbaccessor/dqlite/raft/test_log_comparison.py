@@ -28,11 +28,11 @@ def write(directory: Path, log: str, first: int = 1, snapshot: int = 0) -> Path:
     return directory
 
 
-def contradiction(own: Path, leader: Path | None) -> str:
+def contradiction(own: Path, leader: Path | None, commit_index: int = 0) -> str:
     async def ask(index: int) -> log_comparison.Entry | None:
         return None if leader is None else log_comparison.find(leader, index)
 
-    return asyncio.run(log_comparison.contradiction(own, NAME, ask))
+    return asyncio.run(log_comparison.contradiction(own, NAME, ask, commit_index))
 
 
 @pytest.mark.parametrize(
@@ -121,5 +121,16 @@ def test_shorter_tail_counts_as_committed_after_a_full_restart(tmp_path: Path, m
     monkeypatch.setattr(log_comparison, "TERMS_OF_A_START", 5)
 
     reason = contradiction(write(tmp_path / "own", own), write(tmp_path / "leader", "1a 6b"))
+
+    assert bool(reason) is kept
+
+
+@pytest.mark.parametrize(
+    ("leader", "commit_index", "kept"),
+    [("1a 1b 2c", 2, False), ("1a 1b 2c", 3, True), ("1a 2b", 2, True), ("1a 1b 1c 2d", 3, False), ("1a 1b", 3, False)],
+    ids=["uncommitted", "committed", "a shorter log", "the same entries", "the leader's disk is lagging"],
+)
+def test_leader_must_not_replace_an_entry_up_to_the_commit_index(tmp_path: Path, leader, commit_index, kept):
+    reason = contradiction(write(tmp_path / "own", "1a 1b 1c"), write(tmp_path / "leader", leader), commit_index)
 
     assert bool(reason) is kept
