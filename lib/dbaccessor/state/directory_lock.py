@@ -20,7 +20,8 @@ class Owned(RuntimeError):
 @contextlib.contextmanager
 def sole_owner(state_dir: Path, lock_name: str = LOCK) -> Iterator[None]:
     """Hold the state directory's lock, or raise Owned immediately. The kernel releases it when the process exits."""
-    with (state_dir / lock_name).open("a") as lock:
+    # NFS only grants an exclusive lock on a file that is open for writing, and a shared one if it is open for reading.
+    with (state_dir / lock_name).open("a+") as lock:
         os.fchmod(lock.fileno(), 0o600)
         deadline = time.monotonic() + _PROBE_SECONDS
         while not _try_lock(lock.fileno(), fcntl.LOCK_EX):
