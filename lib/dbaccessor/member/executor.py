@@ -191,13 +191,15 @@ class Executor:
     async def _join(self, action: actions.Join) -> None:
         conf = self._conf
         self.status_record.set_state("joining", action.reason)
+        needs_data = action.anew or not node_dir.has_data(self.store.data_dir)
+        if needs_data:
+            self.store.require_replaceable_data()
         identity = self.monitor.identity or await self._new_identity(conf, action.leader)
         if action.anew:
-            self.store.require_replaceable_data()
             await self.stop_node()
             await self.commit_barrier.require(action.leader)
         if not self.node.running:
-            if action.anew or not node_dir.has_data(self.store.data_dir):
+            if needs_data:
                 identity = await self._copy_data(action.leader, identity)
             await self._start_node()
         request = MembershipRequest(
@@ -228,7 +230,6 @@ class Executor:
         def show(copied_bytes: int, total_bytes: int) -> None:
             if self.departure.stopping:
                 raise errors.NotReady("this member was asked to stop")
-            store.require_replaceable_data()
             self.status_record.set_state(
                 "joining", f"copying {leader}'s data: {copied_bytes >> 20} of {total_bytes >> 20} MiB"
             )

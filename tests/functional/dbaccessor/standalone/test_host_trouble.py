@@ -150,6 +150,21 @@ def test_node_restarts_after_raft_has_run_out_of_memory_without_a_leader(tmp_pat
 
 
 @pytest.mark.long
+def test_new_member_does_not_join_through_a_link_however_little_data_there_is(tmp_path):
+    with Served(tmp_path) as served:
+        served.stop(2)
+        shutil.rmtree(tmp_path / "2")
+        for name in ("2", "large-disk"):
+            (tmp_path / name).mkdir()
+        (tmp_path / "2" / "dqlite").symlink_to(tmp_path / "large-disk")
+
+        served.start(2)
+
+        until(lambda: has_facts(str(served_members.status(tmp_path / "2")), "symbolic link", "move all of"))
+        assert not any((tmp_path / "large-disk").iterdir())
+
+
+@pytest.mark.long
 def test_data_behind_a_link_is_not_put_aside(tmp_path):
     with Served(tmp_path) as served:
         connect(tmp_path / "0").execute("CREATE TABLE t AS SELECT 1 AS x")
