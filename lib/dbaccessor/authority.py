@@ -15,6 +15,7 @@ from __future__ import annotations
 import argparse
 import datetime
 import os
+import stat
 import sys
 from pathlib import Path
 
@@ -135,7 +136,18 @@ def _load(directory: Path) -> Stored:
         raise NotDone(
             f"{path} has schema {stored.schema}, but this version supports schema {SCHEMA}: use a newer version"
         )
+    if _is_open_to_all_users(path):
+        raise NotDone(
+            f"every user of this machine can access {path}, and its key gives access to all data: run `chmod o= {path}`,"
+            " or mount the secret with mode 0440"
+        )
     return stored
+
+
+def _is_open_to_all_users(path: Path) -> bool:
+    """Group access is allowed, because Kubernetes and systemd use it to pass a secret to a service's user."""
+    is_reachable = all(parent.stat().st_mode & stat.S_IXOTH for parent in path.resolve().parents)
+    return is_reachable and bool(path.stat().st_mode & (stat.S_IROTH | stat.S_IWOTH))
 
 
 def _save(directory: Path, stored: Stored) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import datetime
 import ssl
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -169,3 +170,25 @@ def test_runs_as_a_module_and_exits_with_two_for_bad_usage(tmp_path: Path):
     assert run("sign", ca).returncode == 2
     assert run("sign", ca, "0", str(tmp_path / "0")).returncode == 0
     assert "sign" in run("--help").stdout
+
+
+@pytest.mark.parametrize(
+    ("directory_mode", "mode", "is_refused"),
+    [(0o755, 0o644, True), (0o711, 0o602, True), (0o755, 0o440, False), (0o755, 0o400, False), (0o700, 0o644, False)],
+    ids=["copied", "writable", "Kubernetes or systemd", "Compose", "in a private directory"],
+)
+def test_authority_that_every_user_can_access_is_refused(tmp_path, directory_mode, mode, is_refused):
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:  # Other users cannot enter `tmp_path`.
+        authority.found(name)
+        file = Path(name, authority.FILE_NAME)
+        file.chmod(mode)
+        file.parent.chmod(directory_mode)
+        (link := tmp_path / "link").symlink_to(file)
+
+        if is_refused:
+            with pytest.raises(authority.NotDone, match=with_facts("every user", f"chmod o= {link}")):
+                authority.sign(link, "0", tmp_path / "member")
+        else:
+            authority.sign(link, "0", tmp_path / "member")
+
+    assert (tmp_path / "member").exists() is not is_refused

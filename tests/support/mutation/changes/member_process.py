@@ -50,4 +50,10 @@ CHANGES = (
         "lambda *_: None",
         "tests/unit/dbaccessor/state/test_commit_record.py::test_leader_may_only_overwrite_entries_after_the_record",
     ),
+    Change(
+        "a member starts with a secret that every user can read",
+        "dbaccessor.authority:_is_open_to_all_users",
+        "lambda _: False",
+        "tests/unit/dbaccessor/test_authority.py::test_authority_that_every_user_can_access_is_refused",
+    ),
 )
