@@ -51,7 +51,7 @@ class RefusedNode:
         self.local = "the local node"
         self.error: errors.DbAccessorError | None = None
 
-    async def start(self, _identity: Identity, _latency_ms: int, _connect: object) -> None:
+    async def start(self, _identity: Identity, _latency_ms: int, _connect: object, _committed: object) -> None:
         self.starts += 1
         if self.error is not None:
             raise self.error
