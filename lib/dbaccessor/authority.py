@@ -138,8 +138,8 @@ def _load(directory: Path) -> Stored:
         )
     if _is_open_to_all_users(path):
         raise NotDone(
-            f"every user of this machine can access {path}, and its key gives access to all data: run `chmod o= {path}`,"
-            " or mount the secret with mode 0440"
+            f"every user of this machine can access {path}, and its key gives access to all data: run"
+            f" `chmod o= {path}`, or mount the secret with mode 0440"
         )
     return stored
 

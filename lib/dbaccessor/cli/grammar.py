@@ -22,7 +22,10 @@ _LEVELS: Final = ("debug", "info", "warning", "error")
 # The options that are shared with `connect`, each with its type and help text.
 SERVE_OPTIONS: Final[dict[str, tuple[type, str]]] = {
     "address": (str, "the HOST[:PORT] at which the other members reach this one (required)"),
-    "members": (str, "all members as a comma-separated list of [ID=]HOST[:PORT]; default: only this one"),
+    "members": (
+        str,
+        "all members as a comma-separated list of [ID=]HOST[:PORT]; a new member with a secret requires it",
+    ),
     "listen": (str, "the HOST[:PORT] to listen on, such as 0.0.0.0 in a container; default: the member's address"),
     "secret": (str, "the path of the shared authority.json; required for TLS when the members are on several machines"),
     "port": (int, "the TCP port for addresses without one; default: 17666"),

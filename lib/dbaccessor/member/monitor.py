@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+import msgspec
+
 from dbaccessor import __version__, timing
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import MemberFact
@@ -17,7 +19,8 @@ from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
-from dbaccessor.member.policy import remedies, situation
+from dbaccessor.member.policy import cluster_identity, remedies, situation
+from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.proxy.listening import Listening
 from dbaccessor.member.proxy.peer_news import PeerNews
@@ -83,6 +86,21 @@ class Monitor:
         self.advertisement.set_identity(identity)
         self.peer_news.forget_epoch()
         self.publish()
+
+    def check_claim(self, cluster_view: ClusterView) -> Wait | None:
+        """Return a Wait if another cluster has claimed this node. The claim is saved, so that it survives a restart."""
+        identity = self.identity
+        conf = self.roster.conf
+        if identity is None or conf is None:
+            return None
+        claim = self.peer_news.claim
+        if claim is not None and claim[0] == identity.dqlite_id and not identity.claimed_by:
+            nodes = {k.name for k in self.roster.known.members.known} | {m.name for m in cluster_view.members}
+            if cluster_identity.may_be_stray(conf, identity, nodes):
+                identity = msgspec.structs.replace(identity, claimed_by=claim[1])
+                self.set_identity(identity)  # First, so that it applies even if the disk is full.
+                self.store.save_identity(identity)
+        return cluster_identity.claim_wait(conf, identity)
 
     def publish(self) -> None:
         """Update the state that this controller reports to other controllers."""

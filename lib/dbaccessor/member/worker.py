@@ -139,7 +139,8 @@ class Worker:
         cluster_view = await self._poll()
         if parts.departure.leaving:
             return
-        if (wait := parts.addresses.check_own_id() or parts.addresses.check_duplicate_process()) is not None:
+        id_wait = parts.addresses.check_own_id() or parts.addresses.check_duplicate_process()
+        if (wait := id_wait or parts.monitor.check_claim(cluster_view)) is not None:
             await self._keep_node_stopped(wait)
             return
 
@@ -177,7 +178,7 @@ class Worker:
         return cluster_view
 
     async def _keep_node_stopped(self, wait: actions.Wait) -> None:
-        """Keep the node stopped, because this process has the wrong id or another process is this member."""
+        """Keep the node stopped, because its id or cluster is wrong, or another process is this member."""
         if self.parts.node.running:
             log.error("%s; stopping the node", wait.reason)
             await self.parts.executor.stop_node()

@@ -14,12 +14,18 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.support.text import spelling
 
-_MEMBER_FILES: Final = ("controller.conf", "identity.json", "dqlite")
+_MEMBER_FILES: Final = ("controller.conf", "identity.json")
+_DATA: Final = "dqlite"
 
 
 def has_member(directory: str | Path) -> bool:
     """Return whether a member has run in this directory, or has been restored into it."""
-    return any(os.path.lexists(Path(directory, name)) for name in _MEMBER_FILES)
+    if any(os.path.lexists(Path(directory, name)) for name in _MEMBER_FILES):
+        return True
+    try:
+        return any(Path(directory, _DATA).iterdir())  # An empty one may be the mount point of a new disk.
+    except (OSError, ValueError):
+        return os.path.lexists(Path(directory, _DATA))
 
 
 def directory(given: str, argument: str = "`directory`") -> Path:

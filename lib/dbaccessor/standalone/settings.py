@@ -6,7 +6,7 @@ import contextlib
 import functools
 import json
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, TypedDict, Unpack
@@ -163,6 +163,8 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
     """
     if unknown := options.keys() - Options.__optional_keys__:
         raise TypeError(f"unknown option {min(unknown)!r}")
+    if isinstance(members, Iterator):
+        members = list(members)  # It is read twice.
     port = argument_values.number("port", options.get("port"), default=Settings.port, highest=65535)
     state_dir = argument_values.directory(directory)
     own, addresses = _own_and_all_addresses(address, members, port, state_dir)
@@ -197,9 +199,15 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
 
 
 def check_complete(settings: Settings, members: Members) -> None:
-    """Raise Refused if a new member would bootstrap alone because `members` appears to be truncated."""
+    """Raise Refused if a new member would bootstrap alone because `members` is missing or appears to be truncated."""
     if len(settings.members) > 1 or not _is_new(settings.directory):
         return
+    if settings.secret is not None and not members and not isinstance(members, str):
+        raise errors.Refused(
+            f"{settings.directory} has no data and `members` is not set, so this member would start its own cluster:"
+            " list all members in `members` (--members, DBACCESSOR_MEMBERS); for a new single-member cluster, list"
+            f" only {settings.address}"
+        )
     if isinstance(members, str) or (isinstance(members, list | tuple) and members):
         text = spelling.trim(argument_values.joined("members", members))
         if not text and settings.secret is None:

@@ -41,7 +41,7 @@ def save(state_dir: Path, identity: Identity, index: int) -> bool:
     # The record has a fixed length and fits in one sector, so it can be overwritten in place with a single flush.
     try:
         descriptor = os.open(state_dir / FILE_NAME, os.O_WRONLY | os.O_CREAT | os.O_DSYNC | os.O_CLOEXEC, 0o600)
-        with open(descriptor, "wb") as file:
+        with os.fdopen(descriptor, "wb") as file:
             file.write(b"%020d %020d %020d %020d\n" % numbers)
     except OSError:
         return False

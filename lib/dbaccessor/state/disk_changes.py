@@ -76,7 +76,7 @@ def become_single_member(store: Store, identity: Identity, dropping: tuple[str, 
         store.save_journal(journal)
         # Record the directory's current fingerprint, so that a copied directory counts as the original from now on.
         new_identity = msgspec.structs.replace(identity, epoch=epoch, state="member", fingerprint=store.fingerprint())
-        store.save_identity(msgspec.structs.replace(new_identity, log_ended_at=last.index, backup=""))
+        store.save_identity(msgspec.structs.replace(new_identity, log_ended_at=last.index, backup="", claimed_by=""))
     except OSError:
         if store.identity() == identity:
             finish(store)

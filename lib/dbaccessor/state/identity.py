@@ -58,6 +58,7 @@ class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     log_ended_at: int = 0  # The index at which the log ended when this node was last forced to be the only member.
     tentative: Tentative | None = None
     backup: str = ""  # The digest of the backup that this node's epoch started from.
+    claimed_by: str = ""  # A member of another cluster that has called this node as one of its own.
     schema: int = SCHEMA
 
     @property

@@ -91,6 +91,30 @@ def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait 
     return Wait("cluster", reason, "start the new members, or list them as departed until they are ready")
 
 
+def may_be_stray(conf: ControllerConf, identity: Identity, nodes: Iterable[str]) -> bool:
+    """Return whether this node bootstrapped a cluster and is still alone, like a member that has lost its disk.
+
+    `nodes` are the raft names of the known members. A cluster that an operator restored or recovered is intentional.
+    """
+    is_bootstrapped = identity.state == "member" and identity.epoch.number == 1 and not identity.backup
+    return conf.has_rule(Rule.REPORT_SPLIT) and is_bootstrapped and set(nodes) <= {identity.name}
+
+
+def claim_wait(conf: ControllerConf, identity: Identity) -> Wait | None:
+    """Return a Wait if this node must stay stopped, because its writes may be meant for the cluster that claimed it."""
+    if not identity.claimed_by:
+        return None
+    reason = (
+        f"this {conf.noun} started its own cluster, but {conf.noun} {identity.claimed_by} of another cluster with the"
+        " same certificate authority counts it as a member"
+    )
+    remedy = (
+        "to join that cluster, stop this member, move its state directory away, and start it with that cluster's member"
+        " list; to keep this data as a separate cluster, stop this member and use dbaccessor recover"
+    )
+    return Wait("cluster", reason, remedy)
+
+
 def joinable_peers(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wait:
     """Return the holders that a new node may join. If they belong to several clusters, choose the majority's."""
     holders_per_cluster = Counter(peer.epoch.cluster_id for peer in holders if peer.epoch is not None)

@@ -12,7 +12,7 @@ from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.network import handshake
 from dbaccessor.network.dial import Dialer
 from dbaccessor.network.handshake import Answer, Hello
-from dbaccessor.state.identity import Epoch, node_name
+from dbaccessor.state.identity import Epoch, Identity, controller_of, node_name
 
 # A member connects twice a second. A process is forgotten after this many times `ask_seconds` without a call.
 _CALL_EXPIRY_FACTOR = 6
@@ -52,6 +52,8 @@ class PeerNews:
         self.strangers: frozenset[str] = frozenset()
         # The member changes made by commands, as last reported by each controller (`dbaccessor.standalone.process`).
         self.changes: dict[str, Changes] = {}
+        # The Dqlite id of this node when a member of another cluster last called it as one of its own, and the caller.
+        self.claim: tuple[int, str] | None = None
         self._calls: dict[str, Call] = {}
         self._advertisement = advertisement
         self._dialer = dialer
@@ -78,13 +80,16 @@ class PeerNews:
             self._on_epoch(answer.cluster_uuid, answer.superseded or answer.epoch)
 
     def record_hello(self, hello: Hello) -> None:
-        """Record a caller's Hello, on the proxy's loop. Wakes the worker only if the Hello has a newer epoch."""
+        """Record a caller's Hello, on the proxy's loop. Wakes the worker only for a newer epoch or a new claim."""
         identity = self._advertisement.identity
         caller = node_name(hello.controller_id, hello.dqlite_id)
         is_ours = self._advertisement.cluster.includes(hello.cluster_uuid, hello.epoch, caller, hello.dropped)
         if hello.address and hello.process and (is_ours or not hello.cluster_uuid):
             self._record_call(hello)
-        if identity is None or not is_ours:
+        if identity is None:
+            return
+        if not is_ours:
+            self._record_claim(hello, identity)
             return
         self._record_changes(hello.controller_id, hello.changes)
         if hello.controller_id in self._dialer.others():
@@ -99,6 +104,27 @@ class PeerNews:
             if hello.address:
                 self._loop.call_soon_threadsafe(self._on_stranger, hello.controller_id, hello.address)
         self._on_epoch(hello.cluster_uuid, hello.epoch)
+
+    def _record_claim(self, hello: Hello, identity: Identity) -> None:
+        """Record a caller from another cluster if that cluster has a member with this node's id or address.
+
+        A mere poll is no claim, because the caller's list may have a typo.
+        """
+        # The proxy removes the address if the caller's authority is retired. Without TLS, the caller may belong to the
+        # previous project on this machine.
+        if not (hello.dqlite_id and hello.address) or self._dialer.keyring is None:
+            return
+        changes = hello.changes.members if hello.changes is not None else {}
+        is_added = any(
+            member == identity.controller_id or self._dialer.book.is_same(change.address, self._dialer.address)
+            for member, change in changes.items()
+            if not change.removed
+        )
+        if is_added or (hello.purpose == "raft" and controller_of(hello.target) == identity.controller_id):
+            is_new = self.claim is None
+            self.claim = (identity.dqlite_id, hello.controller_id)
+            if is_new:
+                self._loop.call_soon_threadsafe(self._wake)
 
     def _record_call(self, hello: Hello) -> None:
         if hello.controller_id in self._dialer.others() and hello.process not in self._dialer.barred:

@@ -4,7 +4,8 @@ An empty disk proves nothing, because a member that has lost its disk looks like
 lowest id ever bootstraps, and only after every other member has confirmed that it is not in a cluster either.
 
 A member that lists only itself has no one to ask, but commands may have added members, or its list may have been
-omitted by mistake. It therefore listens for connections from other members first.
+truncated. It therefore listens for connections from other members first. If they only connect after the bootstrap, the
+member stops serving (`dbaccessor.member.policy.cluster_identity.claim_wait`).
 """
 
 from __future__ import annotations

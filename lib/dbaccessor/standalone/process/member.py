@@ -48,8 +48,7 @@ _IDLE_SECONDS = 4.0
 # A killed process may release its lock a moment before its port.
 _PORT_SECONDS = 2.0
 _PORT_REMEDY = "specify an address of this machine and a `port` that no other cluster or program is using"
-# A secret suggests a multi-machine cluster, but a variable that the shell dropped is indistinguishable from one that
-# was never set.
+# A secret suggests a multi-machine cluster, and the list may date from before commands added the other members.
 _BOOTSTRAP_ALONE_WARNING = (
     "this member is bootstrapping a new cluster alone because `members` lists no other member. If it should join an"
     " existing cluster, stop it, move %s away, and start it with all members in `members`"

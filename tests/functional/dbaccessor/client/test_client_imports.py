@@ -28,7 +28,12 @@ def callers(tmp_path_factory):
     root = tmp_path_factory.mktemp("imports")
     authority.found(root / "authority")
     authority.sign_client(root / "authority", root / "client")
-    member = {"directory": str(root / "data"), "address": ADDRESS, "secret": str(root / "authority")}
+    member = {
+        "directory": str(root / "data"),
+        "address": ADDRESS,
+        "members": ADDRESS,
+        "secret": str(root / "authority"),
+    }
     try:
         dbaccessor.connect(**member).close()
         yield {

@@ -102,7 +102,7 @@ def test_a_program_gets_addresses_from_its_member_while_dns_is_down(tmp_path):
 def debian_story(hosts, folder):
     hosts.set({"db1": "127.0.1.1", "db2": "10.99.0.2"})
     authority.found(folder / "secret")
-    db = dbaccessor.connect(folder / "a", "db1", secret=folder / "secret")
+    db = dbaccessor.connect(folder / "a", "db1", "db1", secret=folder / "secret")
     with pytest.raises(errors.Refused, match=r"db2 would be unable to join.*/etc/hosts"):
         command_socket.ask(folder / "a", command_socket.Request("add-member", address="db2"))
 

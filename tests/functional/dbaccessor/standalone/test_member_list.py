@@ -380,3 +380,67 @@ def test_member_that_lists_only_itself_joins_again_without_its_disk(one):
 
     assert dbaccessor.connect(one.root / "0", wait_seconds=30).execute("SELECT n FROM t").fetchall() == [(7,)]
     one.settle(0, 0, 1, 2)
+
+
+def start_stray(cluster):
+    """Give member 0 a new disk and a list without the others while they are down, and then start them."""
+    cluster.kill(*list(cluster.processes))
+    dbaccessor.close_all()
+    shutil.rmtree(cluster.root / "0")
+    cluster.start(0, members=cluster.addresses[:1])
+    assert cluster.said(0) == "ready"
+    cluster.run("sql", 0, "--write", "CREATE TABLE stray AS SELECT 8")
+    cluster.boot(1, 2)
+    cluster.wait_for_status(0, is_claimed)
+
+
+def is_claimed(status):
+    return status["state"] == "waiting" and "counts it as a member" in status["reason"]
+
+
+@pytest.mark.long
+def test_member_that_bootstrapped_during_an_outage_stops_until_it_rejoins(one):
+    grow_into_three(one)
+
+    start_stray(one)
+
+    one.kill(0, 1, 2)
+    one.start(0, members=one.first)
+    one.wait_for_status(0, is_claimed)
+    one.run("ready", 0, status=1)
+    with pytest.raises(dbapi.OperationalError):
+        dbaccessor.connect(one.root / "0", autocommit=True, wait_seconds=1).execute("INSERT INTO stray VALUES (9)")
+    dbaccessor.close_all()
+    one.kill(0)
+    (one.root / "0").rename(one.root / "stray")
+    one.start(0, members=one.addresses[:3])
+    one.boot(1, 2)
+    one.settle(0, 0, 1, 2)
+    assert one.connect().execute("SELECT n FROM t").fetchall() == [(7,)]
+
+
+@pytest.mark.long
+def test_member_that_bootstrapped_during_an_outage_stops_until_it_is_recovered(three):
+    start_stray(three)
+
+    three.kill(0)
+    three.run("recover", 0, "--apply")
+    three.start(0, members=three.addresses[:1])
+
+    assert three.said(0) == "ready"
+    three.wait_for_status(1, lambda status: "the data of another cluster" in str(status["waits"]))
+    assert dbaccessor.connect(three.root / "0").execute("SELECT * FROM stray").fetchall() == [(8,)]
+    assert dbaccessor.connect(three.root / "1").execute("SELECT n FROM t").fetchall() == []
+
+
+@pytest.mark.long
+def test_single_member_keeps_serving_if_another_cluster_merely_lists_it(one):
+    one.start(1, members=one.addresses[1:2])
+    assert one.said(1) == "ready"
+    one.kill(1)
+
+    one.start(1, members=one.addresses[:2])
+
+    one.wait_for_status(1, lambda status: "the data of another cluster" in status["reason"])
+    one.run("sql", 0, "--write", "INSERT INTO t VALUES (1)")
+    assert not Store(one.root / "0").identity().claimed_by

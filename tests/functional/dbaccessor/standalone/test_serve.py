@@ -237,11 +237,14 @@ def test_serve_warns_of_a_split(serve, tmp_path):
 
 
 @pytest.mark.long
-def test_serve_with_a_secret_warns_once_that_it_bootstraps_alone(serve, tmp_path):
+def test_serve_with_a_secret_only_bootstraps_alone_from_a_list_and_warns_once(serve, tmp_path):
     authority.found(tmp_path / "secret")
+    words = tmp_path / "a", "--address", NETWORK + "1", "--secret", tmp_path / "secret" / "authority.json"
 
-    for _ in range(2):
-        member = serve(tmp_path / "a", "--address", NETWORK + "1", "--secret", tmp_path / "secret" / "authority.json")
+    assert serve(*words).wait(60) == 1
+    assert "`members` is not set" in (tmp_path / "said").read_text()
+    for members in (["--members", NETWORK + "1"], []):
+        member = serve(*words, *members)
         until(lambda: is_ready(tmp_path / "a"))
         member.terminate()
         member.wait()

@@ -66,6 +66,20 @@ CHANGES = (
         "::test_empty_or_truncated_list_opens_an_existing_cluster_but_bootstraps_none",
     ),
     Change(
+        "a member that bootstrapped during an outage keeps serving after its cluster has returned",
+        "dbaccessor.member.policy.cluster_identity:may_be_stray",
+        "lambda *_: False",
+        "tests/functional/dbaccessor/standalone/test_member_list.py"
+        "::test_member_that_bootstrapped_during_an_outage_stops_until_it_is_recovered",
+    ),
+    Change(
+        "a new member with a secret and no list starts a cluster of one",
+        "dbaccessor.standalone.settings:check_complete",
+        "lambda settings, members: original(settings, members) if members else None",
+        "tests/unit/dbaccessor/standalone/test_settings.py"
+        "::test_secret_without_a_list_opens_an_existing_cluster_but_bootstraps_none",
+    ),
+    Change(
         "an upgrade abandons a directory that has quotes in its name",
         "dbaccessor.standalone.paths:has_member",
         "lambda *_: False",

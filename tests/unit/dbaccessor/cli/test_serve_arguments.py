@@ -21,6 +21,7 @@ def parse(tmp_path, monkeypatch):
     ("words", "variables", "cause"),
     [
         ([], {"DBACCESSOR_MEMBERS": "", "DBACCESSOR_SECRET": __file__}, "empty or truncated"),
+        ([], {"DBACCESSOR_SECRET": __file__}, "`members` is not set"),
         (["--members", "db1,"], {}, "empty or truncated"),
         (["--members", "db1", "db2"], {}, "'db2' would override DBACCESSOR_DIRECTORY"),
         (["--members", "db2", "--members", "db1"], {}, "more than once"),
@@ -36,6 +37,7 @@ def test_mistake_is_refused_unless_the_member_has_run_before(parse, tmp_path, wo
 
     for directory in ("data", "db2"):
         (tmp_path / directory / "dqlite").mkdir(parents=True)
+        (tmp_path / directory / "dqlite" / "metadata1").touch()
     assert parse(words, variables).members == (("db1", "db1"),)
 
 

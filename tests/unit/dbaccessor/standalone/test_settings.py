@@ -256,7 +256,20 @@ def test_empty_or_truncated_list_opens_an_existing_cluster_but_bootstraps_none(t
     with pytest.raises(errors.Refused, match="empty or truncated"):
         written(tmp_path, "db1", members, secret=__file__)
 
-    before = written(tmp_path, "db1", secret=__file__)
+    before = written(tmp_path, "db1", "db1", secret=__file__)
+    assert written(tmp_path, "db1", members, secret=__file__) == before
+
+
+@pytest.mark.parametrize("members", [None, (), [], {}, iter([])])
+@pytest.mark.parametrize("has_mount_point", [False, True])
+def test_secret_without_a_list_opens_an_existing_cluster_but_bootstraps_none(tmp_path, members, has_mount_point):
+    if has_mount_point:
+        (tmp_path / "dqlite").mkdir()
+
+    with pytest.raises(errors.Refused, match="`members` is not set.*list only db1"):
+        written(tmp_path, "db1", members, secret=__file__)
+
+    before = written(tmp_path, "db1", iter(["db1"]), secret=__file__)
     assert written(tmp_path, "db1", members, secret=__file__) == before
 
 

@@ -26,7 +26,7 @@ def test_member_without_data_only_accepts_a_cluster_that_includes_it(tmp_path):
     authority.found(secret := tmp_path / "secret")
     authority.sign(secret, ADDRESS, tmp_path / "a")
     authority.sign(secret, "b", tmp_path / "b")
-    given = settings.parse(tmp_path / "a", ADDRESS, None, secret=secret, network_latency_ms=LATENCY_MS)
+    given = settings.parse(tmp_path / "a", ADDRESS, ADDRESS, secret=secret, network_latency_ms=LATENCY_MS)
     counted = Changes("id", {"laptop": Change(1, f"{ADDRESS}:17666")})
 
     async def call(cluster, changes):
@@ -86,7 +86,7 @@ def test_member_contacted_by_a_cluster_does_not_bootstrap_a_second_one(tmp_path,
     authority.found(secret := tmp_path / "secret")
     authority.sign(secret, ADDRESS, tmp_path / "a")
     authority.sign(secret, "b", tmp_path / "b")
-    given = settings.parse(tmp_path / "a", ADDRESS, None, secret=secret, network_latency_ms=LATENCY_MS)
+    given = settings.parse(tmp_path / "a", ADDRESS, ADDRESS, secret=secret, network_latency_ms=LATENCY_MS)
     dialer = Dialer(caller, AddressBook(), timing.for_latency(LATENCY_MS))
     dialer.keyring = Keyring(tmp_path / "b" / cert_files.DIRECTORY)
     dialer.changes = changes
