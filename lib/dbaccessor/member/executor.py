@@ -35,7 +35,7 @@ from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import Dialer, RefusedByPeer
 from dbaccessor.network.handshake import MembershipRequest
-from dbaccessor.state import disk_changes
+from dbaccessor.state import commit_record, disk_changes
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Epoch, Identity, Tentative
 from dbaccessor.state.store import Store
@@ -191,13 +191,15 @@ class Executor:
     async def _join(self, action: actions.Join) -> None:
         conf = self._conf
         self.status_record.set_state("joining", action.reason)
+        needs_data = action.anew or not node_dir.has_data(self.store.data_dir)
+        if needs_data:
+            self.store.require_replaceable_data()
         identity = self.monitor.identity or await self._new_identity(conf, action.leader)
         if action.anew:
-            self.store.require_replaceable_data()
             await self.stop_node()
             await self.commit_barrier.require(action.leader)
         if not self.node.running:
-            if action.anew or not node_dir.has_data(self.store.data_dir):
+            if needs_data:
                 identity = await self._copy_data(action.leader, identity)
             await self._start_node()
         request = MembershipRequest(
@@ -228,7 +230,6 @@ class Executor:
         def show(copied_bytes: int, total_bytes: int) -> None:
             if self.departure.stopping:
                 raise errors.NotReady("this member was asked to stop")
-            store.require_replaceable_data()
             self.status_record.set_state(
                 "joining", f"copying {leader}'s data: {copied_bytes >> 20} of {total_bytes >> 20} MiB"
             )
@@ -323,13 +324,14 @@ class Executor:
         self.records.announce_again()
         latency_ms = self._conf.network_latency_ms
         self.advertisement.use_latency(latency_ms)
-        if problem := await self.commit_barrier.log_problem(identity):
+        committed = await asyncio.to_thread(commit_record.read, self.store.state_dir, identity)
+        if problem := await self.commit_barrier.log_problem(identity, committed.index):
             self.damage = problem
             raise errors.Refused(problem)
         try:
             if missing := self.store.missing_entries():
                 raise errors.Refused(missing)
-            await self.node.start(identity, latency_ms, self.raft_dialer.connect)
+            await self.node.start(identity, latency_ms, self.raft_dialer.connect, committed)
             self.damage = self._full_disk_error = ""
             self.disk.record_start()
             await self._skip_terms()

@@ -59,6 +59,7 @@ class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     tentative: Tentative | None = None
     backup: str = ""  # The digest of the backup that this node's epoch started from.
     adopted: bool = False  # Whether this node's data was restored or recovered from another cluster.
+    claimed_by: str = ""  # A member of another cluster that has called this node as one of its own.
     schema: int = SCHEMA
 
     @property
