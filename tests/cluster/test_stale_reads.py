@@ -14,12 +14,12 @@ import pytest
 
 from clusters.loopback import Cluster
 from dbaccessor import errors
-from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction, allow_unlisted
 from dbaccessor.modes import Mode
 
 
 def database(cluster: Cluster) -> Database:
-    return Database(cluster.connector(*range(3)), "t")
+    return Database(cluster.connector(*range(3)), "t", gate=allow_unlisted)
 
 
 async def write(where: Database, value: int) -> None:

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from dbaccessor import errors
-from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction, allow_unlisted
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.network.tls import tls_contexts
@@ -45,7 +45,7 @@ class Outsider:
         # It has no certificate of its own, so it uses that of a unit, as a program on that unit would.
         self._keyring = tls_contexts.Keyring(Path())
         self._connector = OutsideConnector(lambda: self._addresses, keyring=self._keyring)
-        self._database = Database(self._connector, DATABASE)
+        self._database = Database(self._connector, DATABASE, gate=allow_unlisted)
         self._writing = asyncio.Event()
         self._number = 0
         self._has_table = False

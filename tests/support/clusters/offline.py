@@ -12,7 +12,7 @@ from typing import Any
 
 from clusters.loopback import Cluster
 from clusters.rows import retry_transaction
-from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.database import Database, allow_unlisted
 from system import preloaded
 
 
@@ -32,7 +32,7 @@ def json_output(done: subprocess.CompletedProcess) -> dict[str, Any]:
 
 def database(cluster: Cluster, numbers: Iterable[int], name: str = "t") -> Database:
     numbers = list(numbers)
-    return Database(cluster.connector(*numbers), name)
+    return Database(cluster.connector(*numbers), name, gate=allow_unlisted)
 
 
 def insert(cluster: Cluster, numbers: Iterable[int], values: Iterable[int]) -> None:

@@ -8,12 +8,12 @@ from collections.abc import Awaitable, Callable
 
 from clusters.loopback import Cluster
 from dbaccessor.client import retry
-from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.database import Database, allow_unlisted
 from dbaccessor.client.aio.transaction import Transaction
 
 
 def database(cluster: Cluster, *numbers: int) -> Database:
-    return Database(cluster.connector(*numbers), "t")
+    return Database(cluster.connector(*numbers), "t", gate=allow_unlisted)
 
 
 async def retry_transaction(

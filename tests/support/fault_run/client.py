@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Any
 
 from dbaccessor import errors
-from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction, allow_unlisted
 from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.sync import client as blocking
 from dbaccessor.network.tls import tls_contexts
@@ -444,7 +444,7 @@ async def _main(name: str, seed: int, wanted: dict[str, int]) -> None:
     connector = OutsideConnector(lambda: told["map"], keyring=keyring)
 
     def outside(database: str) -> Database:
-        return Database(connector, database)
+        return Database(connector, database, gate=allow_unlisted)
 
     # A connector belongs to one event loop, and the DB-API has its own loop.
     for_threads = blocking.Client(OutsideConnector(lambda: told["map"], keyring=keyring))

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from clusters.loopback import Cluster
 from dbaccessor import errors
-from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction, allow_unlisted
 from demo import history
 
 
@@ -39,7 +39,7 @@ class Writer:
         return [a for a in list(self.attempts) if a.outcome == "acknowledged" and a.done > after]
 
     async def _run(self) -> None:
-        with contextlib.closing(Database(self._connector, "t")) as database:
+        with contextlib.closing(Database(self._connector, "t", gate=allow_unlisted)) as database:
             while not self._stop.is_set():
                 await self._append(database, len(self.attempts) + 1)
                 await asyncio.sleep(self._pause_seconds)

@@ -38,7 +38,7 @@ from clusters.bystander import Bystander  # noqa: E402
 from clusters.cut_cluster import CutCluster  # noqa: E402
 from controller.leases import Token  # noqa: E402
 from controller.leases import timing as timings  # noqa: E402
-from dbaccessor.client.aio.database import Database  # noqa: E402
+from dbaccessor.client.aio.database import Database, allow_unlisted  # noqa: E402
 from dbaccessor.client.connectors import OutsideConnector  # noqa: E402
 from programs.acting_controllerd import ACT, DATABASE  # noqa: E402
 from programs.lease_holder import Act, judge  # noqa: E402
@@ -224,7 +224,7 @@ class Story:
 
 async def written(connector: OutsideConnector) -> list[Act]:
     """Return the fenced writes in commit order."""
-    database = Database(connector, DATABASE)
+    database = Database(connector, DATABASE, gate=allow_unlisted)
     rows = (await database.read("SELECT id, epoch, count, holder FROM act ORDER BY id", deadline_seconds=30)).rows
     database.close()
     return [Act(float(str(i)), str(h), Token(int(e), int(c))) for i, e, c, h in rows]

@@ -15,8 +15,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import Any, Literal, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client import last_write, retry
@@ -30,7 +31,7 @@ from dbaccessor.client.aio.task_counters import TaskCounters
 from dbaccessor.client.aio.transaction import PoolRoute, Transaction
 from dbaccessor.client.aio.watch import Watch
 from dbaccessor.client.aio.write_order import Turn, WriteOrder
-from dbaccessor.client.connectors import Connector
+from dbaccessor.client.connectors import Connector, OutsideConnector
 from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.instruments import Namespace, RequestMetrics
 from dbaccessor.dqlite.protocol.calls import Call
@@ -43,6 +44,8 @@ from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.rows import Row, Rows
 
 __all__ = ["Connector", "Consistency", "Database", "Transaction"]
+
+CONTROLLER: Final = "controller"
 
 Consistency = Literal["linearizable", "leader"]
 
@@ -59,12 +62,16 @@ _UNSHARED_SECONDS = 1.0
 _T = TypeVar("_T")
 
 
+async def allow_unlisted(deadline: float) -> None:
+    """A gate that opens a database without checking that it has been created."""
+
+
 class Database:
     """One Dqlite database (a namespace). Write transactions run one at a time, and reads run concurrently.
 
     The databases of a process share a `confirmer`; if none is given, this database creates its own. `gate` is called
     before a connection is opened (see `dbaccessor.client.aio.pool`). Databases that share a `budget` have a combined
-    connection limit.
+    connection limit. With an `OutsideConnector`, the default gate raises NoDatabase unless the database exists.
     """
 
     def __init__(
@@ -75,6 +82,8 @@ class Database:
         gate: pool.Gate | None = None,
         budget: ConnectionBudget | None = None,
     ) -> None:
+        if gate is None and isinstance(connector, OutsideConnector) and name != CONTROLLER:
+            gate = functools.partial(self._require_listed, connector)
         self.name = name
         self._leader_check = AsyncLeaderCheck(connector) if confirmer is None else confirmer
         self._owns_leader_check = confirmer is None
@@ -95,6 +104,24 @@ class Database:
 
     async def __aexit__(self, *_: object) -> None:
         self.close()
+
+    async def _require_listed(self, connector: OutsideConnector, deadline: float) -> None:
+        """Raise NoDatabase unless the database exists. Otherwise, opening it would create an unlisted one."""
+        if connector.is_application:  # It cannot read the list, and the leader only lets it open its own database.
+            return
+        sql = "SELECT count(*) FROM namespace_list WHERE namespace = ?"
+        try:
+            async with Database(connector, CONTROLLER, self._leader_check) as controller:
+                is_listed = await controller.scalar(sql, (self.name,), deadline_seconds=retry.left(deadline))
+        except errors.Refused as error:
+            if "no such table" not in str(error):
+                raise
+            raise errors.NotReady(f"the cluster is still starting: {error}") from error
+        if not is_listed:
+            raise errors.NoDatabase(
+                f"there is no database {self.name!r}: check the name. Only a member can create a database, so call"
+                " create_database there, or add it to --database on one `dbaccessor serve` and restart that member"
+            )
 
     def measure(self, namespace: Namespace) -> Database:
         """Export this database's metrics through the counters in `namespace`. Return the database."""

@@ -21,7 +21,8 @@ from weakref import WeakValueDictionary
 from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.aio import schema, shrinking
-from dbaccessor.client.aio.database import Connector, Database, Transaction
+from dbaccessor.client.aio.database import CONTROLLER as CONTROLLER
+from dbaccessor.client.aio.database import Connector, Database, Transaction, allow_unlisted
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import ConnectionBudget, Gate
 from dbaccessor.client.aio.schema import Patch
@@ -31,8 +32,6 @@ from dbaccessor.sql import internal_tables, statements
 from dbaccessor.sql.internal_tables import FENCE as FENCE
 
 log = logging.getLogger(__name__)
-
-CONTROLLER: Final = "controller"
 
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 CREATE_FENCE: Final = f"CREATE TABLE IF NOT EXISTS {FENCE} (incarnation TEXT NOT NULL PRIMARY KEY)"
@@ -44,7 +43,7 @@ _LOOKUP_SQL: Final = (
     " WHERE namespace IN (SELECT value FROM json_each(?))"
 )
 # The value of `complete` in a new row. It proves that content with another incarnation belongs to a deleted database.
-_CREATING: Final = "creating"
+CREATING: Final = "creating"
 
 _T = TypeVar("_T")
 
@@ -104,7 +103,8 @@ class Databases:
 
     def _open(self, name: str, gate: Gate | None = None) -> Database:
         budget = None if gate is None else self._budget
-        return Database(self.connector, name, self._leader_check, gate, budget).measure(self._counts[name])
+        database = Database(self.connector, name, self._leader_check, gate or allow_unlisted, budget)
+        return database.measure(self._counts[name])
 
     async def names(self, *, deadline_seconds: float = 10) -> tuple[str, ...]:
         """Return the names of all databases, the controller's own first."""
@@ -137,7 +137,7 @@ class Databases:
             await tx.execute(
                 "INSERT INTO namespace_list (namespace, incarnation, complete) VALUES (?, ?, ?)"
                 " ON CONFLICT (namespace) DO NOTHING",
-                (name, new_incarnation, _CREATING),
+                (name, new_incarnation, CREATING),
             )
             select_sql = "SELECT incarnation, needs FROM namespace_list WHERE namespace = ?"
             row_incarnation, required_version = (await tx.query(select_sql, (name,))).one()
@@ -184,7 +184,7 @@ class Databases:
             incarnation, complete = rows.one()
             try:
                 stored_id = await self._stored_incarnation(name, deadline)
-                if not stored_id or (stored_id != incarnation and complete == _CREATING):
+                if not stored_id or (stored_id != incarnation and complete == CREATING):
                     await self._build(name, incarnation, (), 0, deadline)
             finally:
                 self._close_unlisted(name)

@@ -14,7 +14,7 @@ from clusters.rows import retry_transaction
 from dbaccessor import errors
 from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.aio import shrinking
-from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.client.aio.database import Database, Transaction, allow_unlisted
 from dbaccessor.schema import Patch
 from dbaccessor.standalone.program import creation
 from plugins import library_version
@@ -196,7 +196,9 @@ def test_deleting_a_large_database_causes_no_leader_change(cluster: Cluster):
     large = Patch(1, "0001-large.sql", ("CREATE TABLE large (n INTEGER NOT NULL PRIMARY KEY, pad BLOB)",))
 
     async def changes_of_leader() -> int:
-        databases = {name: Database(cluster.connector(0, 1, 2), name) for name in ("controller", "large")}
+        databases = {
+            name: Database(cluster.connector(0, 1, 2), name, gate=allow_unlisted) for name in ("controller", "large")
+        }
         namespaces = OnHandles(databases.__getitem__)
         await namespaces.create("large", [large])
 

@@ -15,7 +15,7 @@ from clusters.loopback import Cluster
 from clusters.rows import retry_transaction
 from dbaccessor import errors
 from dbaccessor.client.aio import shared_write
-from dbaccessor.client.aio.database import Consistency, Database, Transaction
+from dbaccessor.client.aio.database import Consistency, Database, Transaction, allow_unlisted
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.voter_poll import Round
 from dbaccessor.client.connectors import OutsideConnector
@@ -43,7 +43,7 @@ def three(tmp_path_factory: pytest.TempPathFactory):
 
 
 def database(cluster: Cluster, *numbers: int) -> Database:
-    return Database(cluster.connector(*numbers), "t")
+    return Database(cluster.connector(*numbers), "t", gate=allow_unlisted)
 
 
 class Followed:
@@ -131,7 +131,7 @@ async def read_past_a_thawing_leader(
         await asyncio.to_thread(cluster.settled, count, steady_seconds=STEADY_SECONDS)
         # The asker has met the leader before: its connections to it and to the voters are open.
         connector = Followed(cluster.connector(*numbers))
-        asker = Database(connector, "t")
+        asker = Database(connector, "t", gate=allow_unlisted)
         await set_value(asker, 10 * trial)
         for _ in range(3):
             await ask(asker)  # By the third, a read knows whom to ask beside it, and a term.
@@ -340,7 +340,10 @@ def test_leader_deposed_after_confirmation_serves_only_earlier_readers(three: Cl
         connector = Held(three.connector(0, 1, 2))
         confirmer = Asking(connector)
         connector.go.set()
-        early, late = Database(connector, "t", confirmer), Database(connector, "t", confirmer)
+        early, late = (
+            Database(connector, "t", confirmer, gate=allow_unlisted),
+            Database(connector, "t", confirmer, gate=allow_unlisted),
+        )
         await set_value(early, 10 * trial)
         for _ in range(3):
             assert [await reading("linearizable")(where) for where in (early, late)] == [10 * trial] * 2

@@ -14,7 +14,7 @@ from clusters.loopback import Cluster
 from clusters.rows import retry_transaction
 from controller.unit import unix_http
 from dbaccessor import errors
-from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.database import Database, allow_unlisted
 from dbaccessor.dqlite.workarounds import wal_watch
 
 # Each write changes a page for every fourth row.
@@ -61,7 +61,7 @@ async def come_anew(cluster: Cluster, *numbers: int) -> None:
     """Read repeatedly on new connections, each of which requests the newest part of the index first."""
     while True:
         with (
-            contextlib.closing(Database(cluster.connector(*numbers), "t")) as newcomer,
+            contextlib.closing(Database(cluster.connector(*numbers), "t", gate=allow_unlisted)) as newcomer,
             contextlib.suppress(errors.DbAccessorError),
         ):
             await newcomer.read("SELECT count(*) FROM big")
@@ -96,7 +96,7 @@ def test_constant_readers_cause_a_leader_change_but_no_abort(cluster: Cluster, c
                 seen.add(await asyncio.to_thread(metric, cluster, n, "ha_controller_db_log_frames"))
 
     async def story() -> None:
-        with contextlib.closing(Database(cluster.connector(*everybody), "t")) as database:
+        with contextlib.closing(Database(cluster.connector(*everybody), "t", gate=allow_unlisted)) as database:
             await fill(database)
             beside = [asyncio.create_task(read_on(database)) for _ in range(4)]
             beside += [asyncio.create_task(come_anew(cluster, *everybody)), asyncio.create_task(watch())]

@@ -10,7 +10,7 @@ import pytest
 from clusters.loopback import Cluster
 from clusters.rows import retry_transaction
 from dbaccessor import errors
-from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.database import Database, allow_unlisted
 from dbaccessor.dqlite.protocol.connection import Member
 from dbaccessor.network.raft_terms import TermReport
 from dbaccessor.state.identity import controller_of
@@ -59,7 +59,7 @@ async def all_tell_of(cluster: Cluster, *numbers: int) -> int:
 
 
 async def write(cluster: Cluster, *numbers: int, rows: int = 20, value: str = "x") -> None:
-    database = Database(cluster.connector(*numbers), "t")
+    database = Database(cluster.connector(*numbers), "t", gate=allow_unlisted)
     await retry_transaction(database, lambda tx: tx.execute("CREATE TABLE IF NOT EXISTS t (v TEXT)"))
     for _ in range(rows):  # A large value may cost a busy machine its leader several times.
         await retry_transaction(database, lambda tx: tx.execute("INSERT INTO t VALUES (?)", (value,)), 60)

@@ -15,7 +15,7 @@ import pytest
 from clusters.loopback import Cluster
 from clusters.rows import retry_transaction
 from dbaccessor import errors, timing
-from dbaccessor.client.aio.database import Database
+from dbaccessor.client.aio.database import Database, allow_unlisted
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.network.dial import AddressBook, Caller, Dialer
 from dbaccessor.network.tls import cert_files
@@ -38,7 +38,7 @@ class Writer:
     """Appends numbers through the current leader on its own thread, and records which ones were acknowledged."""
 
     def __init__(self, cluster: Cluster, *numbers: int) -> None:
-        self._database = Database(cluster.connector(*numbers), "t")
+        self._database = Database(cluster.connector(*numbers), "t", gate=allow_unlisted)
         self._stop = threading.Event()
         self._thread = threading.Thread(target=lambda: asyncio.run(self._write()))
         self.acknowledged: list[int] = []
@@ -194,7 +194,7 @@ def test_multi_megabyte_response_arrives_intact(cluster: Cluster):
     text = "x" * 100_000
 
     async def big() -> int:
-        database = Database(cluster.connector(0, 1, 2), "t")
+        database = Database(cluster.connector(0, 1, 2), "t", gate=allow_unlisted)
         await retry_transaction(
             database, lambda tx: tx.execute("CREATE TABLE IF NOT EXISTS b (n INTEGER NOT NULL PRIMARY KEY, t TEXT)")
         )
