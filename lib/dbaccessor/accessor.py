@@ -179,7 +179,9 @@ class DbAccessor:
         """
         existing = await self.databases(deadline_seconds=deadline_seconds)
         names = (databases,) if isinstance(databases, str) else databases  # Do not split a single name into letters.
-        selected = existing if names is None else tuple(dict.fromkeys(names))
+        selected = tuple(dict.fromkeys(names or ()))
+        if names is not None and not selected:
+            raise errors.Refused("the list of databases is empty: pass None to back up all databases")
         if missing := sorted(set(selected) - set(existing)):
             raise errors.Refused(f"there is no database {missing[0]}")
         parts = self._running.backup(selected, existing, str(self._version), native.load().version)

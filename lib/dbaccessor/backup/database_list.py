@@ -68,6 +68,12 @@ def unlist_missing(files: Mapping[str, Path]) -> tuple[str, ...]:
     return names
 
 
+def read_incarnation(path: Path) -> str | None:
+    """Return the incarnation that a database stores, or None if it was never listed or has been deleted."""
+    mark = _read_mark(path)
+    return None if mark is None else mark[0]
+
+
 def _read_mark(path: Path) -> _Mark | None:
     """Return the database's incarnation and the program version that it needs, or None if it has no incarnation."""
     with closing(archive.open_database(path)) as database:

@@ -37,6 +37,11 @@ def output_name(path: Path) -> str:
     return "stdout" if path == _DASH else str(path)
 
 
+def destination(path: Path) -> Path:
+    """Return the file that output to `path` ends up in, such as the one to which the shell has redirected stdout."""
+    return Path(os.path.realpath("/proc/self/fd/1" if path == _DASH else path)) if is_stream(path) else path
+
+
 @contextlib.contextmanager
 def writing(path: Path) -> Iterator[Path]:
     """Yield the file to write: `path`, or for a stream a file that is sent when the block ends. Raises OSError."""

@@ -9,10 +9,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, log_content
+from dbaccessor.backup import archive, live_data, log_content
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.client.aio.namespaces import CONTROLLER
-from dbaccessor.sql import internal_tables
 from dbaccessor.support.sanitize import plain
 
 
@@ -81,14 +80,8 @@ def unlisted_in(data_dir: Path, listed: Collection[str]) -> tuple[str, ...]:
         archive.scratch_folder() as folder,
     ):
         files = log_content.write_newest(data_dir, Path(folder), without=listed)
-        return tuple(name for name, file in files.items() if _has_tables(file))
+        return tuple(name for name, file in files.items() if live_data.has_tables(file))
     return ()
-
-
-def _has_tables(file: Path) -> bool:
-    with contextlib.closing(archive.open_database(file)) as database:
-        tables = database.execute("SELECT sql FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*'")
-        return not all(internal_tables.is_own(sql) for (sql,) in tables)
 
 
 def _listing(names: Collection[str]) -> str:

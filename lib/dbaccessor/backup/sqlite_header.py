@@ -26,7 +26,7 @@ def adapt(path: Path) -> None:
     """Fix the header of a file that has passed `archive.check_database`, and truncate it after its last page."""
     with path.open("r+b") as file:
         header = bytearray(file.read(_HEADER_BYTES))
-        pages = _count_pages(header, path.stat().st_size)
+        pages = count_pages(header, path.stat().st_size)
         header[_FORMAT_VERSIONS] = _WAL_MODE
         header[_PAGE_COUNT] = pages.to_bytes(4)
         header[_VALID_FOR] = header[_CHANGE_COUNTER]
@@ -40,7 +40,7 @@ def adapt(path: Path) -> None:
         file.truncate(pages * PAGE_BYTES)
 
 
-def _count_pages(header: bytearray, file_bytes: int) -> int:
+def count_pages(header: bytes | bytearray, file_bytes: int) -> int:
     """Count the pages as SQLite does, ignoring the header's count if the last writer was too old to update it."""
     is_valid = any(header[_PAGE_COUNT]) and header[_VALID_FOR] == header[_CHANGE_COUNTER]
     return int.from_bytes(header[_PAGE_COUNT]) if is_valid else -(-file_bytes // PAGE_BYTES)

@@ -19,8 +19,8 @@ from typing import IO
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, checking, earlier_file, log_content
-from dbaccessor.backup.archive import Entry, Manifest
+from dbaccessor.backup import archive, checking, earlier_file, live_data, log_content
+from dbaccessor.backup.archive import BadArchive, Entry, Manifest
 from dbaccessor.backup.log_content import Content
 from dbaccessor.backup.progress import Progress
 from dbaccessor.client import retry
@@ -29,6 +29,7 @@ from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.workarounds import data_copy
 from dbaccessor.network.dial import Dialer
+from dbaccessor.sql import statements
 from dbaccessor.support import files
 
 _MARK_SECONDS = 10.0
@@ -47,18 +48,24 @@ async def stream(
 ) -> AsyncIterator[bytes]:
     """Yield the archive part by part. Always close the iterator, even after an error. Raises DbAccessorError.
 
-    `local_data` is the data directory of this controller, which may be the leader. If a database in `listed` has no
-    content yet, its file in the archive is empty. The remaining fields of `manifest` are filled in here.
+    `local_data` is the data directory of this controller, which may be the leader. If `wanted` is empty, the archive
+    has all databases (see `live_data.databases`). If one has no content yet, its file in the archive is empty. The
+    remaining fields of `manifest` are filled in here.
     """
     progress = progress or Progress()
     with _temporary_directory() as folder:
         content = await _capture_with_retries(connector, dialer, local_data, folder, progress)
-        if missing := [name for name in wanted if name not in listed and name not in content.databases]:
-            raise errors.NotReady(f"there is no database {missing[0]}")
+        with _refusing_damage("the cluster's data"):
+            paths = await asyncio.to_thread(live_data.databases, content.databases, listed)
+        wanted = wanted or tuple(paths)
+        _check_names(wanted, paths)
         entries: list[Entry] = []
         for name in wanted:
-            path = content.databases.get(name, folder / "empty")
+            path = paths[name] or folder / "empty"
             path.touch()
+            progress.set(f"erasing deleted data from the copy of {name}")
+            with _refusing_damage(name):
+                await asyncio.to_thread(live_data.erase_deleted, name, path)
             size = path.stat().st_size
             digest = hashlib.sha256()
             yield archive.header(name, size)
@@ -69,9 +76,28 @@ async def stream(
             yield archive.padding(size)
             entries.append(Entry(name=name, size=size, sha256=digest.hexdigest(), patches=_last_patch_number(path)))
         progress.set("checking the backup")
-        left_out = tuple(name for name in listed if name not in wanted) or msgspec.UNSET
+        left_out = tuple(name for name in paths if name not in wanted) or msgspec.UNSET
         completed = msgspec.structs.replace(manifest, index=content.index, databases=tuple(entries), left_out=left_out)
         yield archive.ending(completed)
+
+
+def _check_names(wanted: Sequence[str], existing: Collection[str]) -> None:
+    for name in wanted:
+        if name not in existing:
+            raise errors.NoDatabase(f"there is no database {name}; available databases: {', '.join(existing)}")
+        if not statements.is_database_name(name):
+            raise errors.Refused(
+                f"database {name!r} cannot be backed up because its name is invalid: use the client that created it to"
+                " move its tables to another database"
+            )
+
+
+@contextlib.contextmanager
+def _refusing_damage(subject: str) -> Iterator[None]:
+    try:
+        yield
+    except (sqlite3.Error, UnicodeError, BadArchive) as error:
+        raise errors.Refused(f"{subject} cannot be backed up: {archive.explained(error)}") from error
 
 
 def _read_part(file: IO[bytes], add_to_digest: Callable[[bytes], None]) -> bytes:

@@ -27,6 +27,7 @@ from dbaccessor.backup import (
     retention,
     sqlite_files,
     streaming,
+    unused_space,
     work_folder,
 )
 from dbaccessor.backup.archive import Manifest
@@ -91,9 +92,7 @@ def export(source: Path, file: Path, database: str) -> None:
     """Write one database as a SQLite file. `source` is a member's state directory, or a backup."""
     if not (pipes.is_stream(source) or source.exists()):
         raise errors.Refused(f"{source} does not exist: specify a member's state directory or a backup")
-    if file.exists() and not pipes.is_stream(file):
-        # A program may have it open, or it may have a write-ahead log that would damage the new content.
-        raise errors.Refused(f"{file} already exists: choose a new file name")
+    _refuse_earlier_database(file)
     with _writing(file) as path, work_folder.inside(path.parent) as work_dir:
         if source.is_dir():
             _create_backup(source, work_dir / "backup.tar", database)
@@ -101,6 +100,18 @@ def export(source: Path, file: Path, database: str) -> None:
         with pipes.reading(source) as backup, progress.on_terminal(f"unpacking {database}"):
             manifest = _unpack_plain(backup, database, work_dir, path)
     _report(file, f"is a plain SQLite file with the contents of {database} as of {plain(manifest.made)}")
+
+
+def _refuse_earlier_database(file: Path) -> None:
+    """Raise Refused if `file` exists, or has a journal or write-ahead log that SQLite would apply to the export."""
+    if file.exists() and not pipes.is_stream(file):
+        raise errors.Refused(f"{file} already exists: choose a new file name")
+    for suffix in ("-wal", "-journal"):
+        if (log := Path(f"{pipes.destination(file)}{suffix}")).exists():
+            raise errors.Refused(
+                f"{log} belongs to an earlier database, and SQLite would apply it to the export: choose a new file"
+                " name, or move that file away along with its database"
+            )
 
 
 def _unpack_plain(backup: Path, database: str, work_dir: Path, file: Path) -> Manifest:
@@ -111,8 +122,10 @@ def _unpack_plain(backup: Path, database: str, work_dir: Path, file: Path) -> Ma
         sqlite_files.make_plain(unpacked)
     except sqlite3.Error as error:
         raise errors.Refused(f"{database} cannot be exported: {error}") from error
+    unused_space.erase(database, unpacked)  # This also covers the tables just dropped, and backups by older versions.
     unpacked.chmod(0o600)
     files.sync(unpacked)
+    _refuse_earlier_database(file)  # A program may have created the file in the meantime.
     unpacked.rename(file)
     return manifest
 
@@ -199,8 +212,6 @@ async def _download(directory: Path, file: Path, only: str | None, indicator: Pr
         contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
     ):
         names = await databases.names()
-    if only is not None and only not in names:
-        raise errors.NoDatabase(f"there is no database {only}; available databases: {', '.join(names)}")
     caller = connector.dialer.caller
     assert caller.epoch is not None
     # Only a member may copy the leader's files, so this process presents the certificate of the member in `directory`.
@@ -209,9 +220,7 @@ async def _download(directory: Path, file: Path, only: str | None, indicator: Pr
     )
     manifest = new_manifest(local_conf.controller_id, caller.cluster_uuid, caller.epoch)
     manifest = msgspec.structs.replace(manifest, port=local_conf.dqlite_port)
-    parts = streaming.stream(
-        connector, dialer, directory, names if only is None else [only], names, manifest, indicator
-    )
+    parts = streaming.stream(connector, dialer, directory, () if only is None else [only], names, manifest, indicator)
     async with contextlib.aclosing(cast("AsyncGenerator[bytes, None]", parts)):
         return await streaming.to_file(file, parts)
 

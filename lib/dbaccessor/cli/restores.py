@@ -17,10 +17,12 @@ from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.cli import backups, interrupts, recovery, table
 from dbaccessor.client.aio import namespaces
 from dbaccessor.epoch import Epoch
+from dbaccessor.network.inquiry import Inquiry
 from dbaccessor.sql import internal_tables
 from dbaccessor.standalone import member_names, settings
 from dbaccessor.standalone.program import supervisor
 from dbaccessor.state import reading
+from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text import spelling
 
 
@@ -28,13 +30,15 @@ from dbaccessor.support.text import spelling
 class Target:
     """The options of a restore or an import.
 
-    `member` is the id or address of the member that receives the data, if its directory does not identify it.
+    `member` is the id or address of the member that receives the data, if its directory does not identify it. `partial`
+    confirms that the databases which the file lacks may be removed.
     """
 
     member: str | None
     put_aside: bool
     force: bool
     new_cluster: bool = False
+    partial: bool = False
 
 
 def restore(directory: Path, file: Path, target: Target) -> str:
@@ -42,6 +46,10 @@ def restore(directory: Path, file: Path, target: Target) -> str:
         _prepare(directory)
         interrupts.describe(force_new_cluster.outcome_in(directory))
         with force_new_cluster.owning([directory]):
+            member = _existing_member_id(directory, target.member) or _new_member_id(directory, backup, target)
+            inquiry = Inquiry()
+            if not target.partial:
+                _refuse_removal(directory, backup, target, member, inquiry)
             result = restoring.restore(
                 backup,
                 directory,
@@ -49,8 +57,9 @@ def restore(directory: Path, file: Path, target: Target) -> str:
                 new_cluster=target.new_cluster,
                 force=target.force,
                 progress=lambda _: None,
-                member=_existing_member_id(directory, target.member) or _new_member_id(directory, backup, target),
+                member=member,
                 keep_name=True,
+                inquiry=inquiry,
                 shown=indicator,
             )
     counts = [
@@ -60,6 +69,27 @@ def restore(directory: Path, file: Path, target: Target) -> str:
     ]
     next_step = f"start member {result.identity.controller_id} in {directory}, then start the others once it is running"
     return "\n".join(filter(None, [*counts, *result.warnings, result.removal.warning, next_step]))
+
+
+def _refuse_removal(directory: Path, backup: Path, target: Target, member: str | None, inquiry: Inquiry) -> None:
+    """Raise Refused if the restore would remove a database, which a program would then recreate as an empty one."""
+    manifest, destination = restoring.prepare(
+        backup,
+        directory,
+        put_aside=target.put_aside,
+        new_cluster=target.new_cluster,
+        force=target.force,
+        member=member,
+        keep_name=True,
+        skims=True,
+        inquiry=inquiry,
+    )
+    names = restoring.removal(manifest, destination, None).names
+    if removed := manifest.left_out if names is None else names:
+        raise errors.Refused(
+            f"nothing was changed, because the file lacks these databases, which would be removed:"
+            f" {plain(', '.join(removed), None)}. Check that it is the right file, then add --partial to remove them"
+        )
 
 
 def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> str:

@@ -132,7 +132,9 @@ class DatabaseRoutes:
     def _backup(self, body: bytes) -> Response:
         request = decoding.from_json(body or b"{}", BackupRequest)
         listed_names = self._wait(self._worker.databases.names(), _DATABASES_SECONDS)
-        names = listed_names if request.databases is None else request.databases
+        names = request.databases or ()
+        if request.databases is not None and not names:
+            raise errors.Refused("the list of databases is empty: pass null to back up all databases")
         if not request.unlisted:
             # Check all names first: once the response has begun, an error can be logged, but not sent to the client.
             _refuse_unlisted(names, listed_names)

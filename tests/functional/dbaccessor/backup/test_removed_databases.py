@@ -6,7 +6,7 @@ from contextlib import closing
 from clusters.loopback import Cluster
 from clusters.offline import hactl, json_output
 from dbaccessor.backup import removed_databases
-from dbaccessor.cli import entry_point
+from dbaccessor.cli import entry_point, restores
 from dbaccessor.state.store import Store
 from message_facts import has_facts
 
@@ -30,8 +30,10 @@ def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, cap
     # The list is now in a snapshot, and no longer in the log.
     with closing(sqlite3.connect(tmp_path / "plain")) as plain:
         plain.execute("CREATE TABLE t (n)")
-    assert entry_point.main(["import", str(here), str(tmp_path / "plain"), "--put-aside"]) == 0
-    assert "because the file does not contain them: leases\n" in capsys.readouterr().out
+    assert entry_point.main(["import", str(here), str(tmp_path / "plain"), "--put-aside"]) == 1
+    assert has_facts(capsys.readouterr().err, "leases", "--partial")
+    confirmed = restores.Target(None, put_aside=True, force=False, partial=True)
+    assert "does not contain them: leases\n" in restores.import_file(here, tmp_path / "plain", "main", None, confirmed)
 
     data = Store(here).data_dir
     assert removed_databases.listed_in(data) == ("controller", "main")
@@ -40,16 +42,18 @@ def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, cap
     assert removed_databases.listed_in(data) is None
 
 
-def test_a_restore_names_an_unlisted_database_unless_it_is_empty(tmp_path):
+def test_backup_and_restore_count_an_unlisted_database_unless_it_is_empty(tmp_path):
     backup = tmp_path / "all.tar"
     with Cluster(tmp_path) as cluster:
         cluster.form(1)
         here = cluster.state_dir(0)
         cluster.wait(lambda: hactl("--state-dir", here, "add-model", "blog").returncode == 0, "a model")
+        assert hactl("--state-dir", here, "backup", backup).returncode == 0
         for name, sql in [("side", "CREATE TABLE t (n)"), ("gone", "CREATE TABLE t (n)"), ("gone", "DROP TABLE t")]:
             write = {"namespace": name, "sql": sql, "unlisted": True, "apply": True}
             assert cluster.request(0, "POST", "/sql/write", 20, write)[0] == 200
-        assert hactl("--state-dir", here, "backup", backup).returncode == 0
+        later = json_output(hactl("--state-dir", here, "backup", tmp_path / "later.tar", "--format", "json"))
+        assert {"side", "gone"} & {entry["name"] for entry in later["databases"]} == {"side"}
         restore = ("--state-dir", here, "restore", backup, "--put-aside", "--format", "json")
 
         assert json_output(hactl(*restore, "--dry-run"))["removed"] == ["side"]

@@ -1,12 +1,16 @@
 """`dbaccessor backup`, `export` and `restore` with directories and pipes, and the commands in their how-to guide."""
 
+import asyncio
 import contextlib
+import hashlib
 import os
 import signal
+import sqlite3
 import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 
 import dbaccessor
@@ -56,6 +60,58 @@ def test_backup_does_not_replace_a_database(directory, tmp_path, capsys):
 
     assert "SQLite database" in capsys.readouterr().err
     assert (tmp_path / "app.db").read_bytes() == before
+
+
+def test_backup_and_export_contain_no_deleted_rows(alone, directory, tmp_path):
+    async def watch(table):
+        async with await dbaccessor.connect_async(**alone.outside, database="main") as database:
+            await database.watch(table).start()
+
+    with contextlib.closing(alone.connect(autocommit=True)) as db:
+        db.execute("CREATE TABLE card (number PRIMARY KEY, scan)")
+        asyncio.run(watch("card"))
+        db.executemany("INSERT INTO card VALUES (?, ?)", [(f"secret-{n}", "secret-" * 10 * n) for n in range(200)])
+        db.execute("DELETE FROM card")
+        db.execute("INSERT INTO card (rowid, number, scan) VALUES (77, 'live', zeroblob(7000))")
+
+    assert run("backup", directory, tmp_path / "all.tar") == 0
+    assert run("export", directory, tmp_path / "main.db") == 0
+
+    assert [file.name for file in tmp_path.iterdir() if b"secret-" in file.read_bytes()] == []
+    with contextlib.closing(sqlite3.connect(tmp_path / "main.db")) as exported:
+        assert exported.execute("SELECT rowid, * FROM card").fetchall() == [(77, "live", bytes(7000))]
+
+
+@pytest.fixture
+def old_backup(tmp_path):
+    """A backup whose free pages contain a dropped table, as those of 0.10.0 do."""
+    with contextlib.closing(sqlite3.connect(tmp_path / "old.db")) as old:
+        old.executescript("PRAGMA secure_delete = OFF; CREATE TABLE t (a); CREATE TABLE u AS SELECT 'secret-'")
+        old.executescript("DROP TABLE u")
+    content = (tmp_path / "old.db").read_bytes()
+    entry = archive.Entry(name="main", size=len(content), sha256=hashlib.sha256(content).hexdigest())
+    manifest = msgspec.structs.replace(backups.new_manifest("0", "old", Epoch(1, "aa")), databases=(entry,))
+    (tmp_path / "old.tar").write_bytes(archive.header("main", len(content)) + content + archive.ending(manifest))
+    return tmp_path / "old.tar"
+
+
+def test_export_from_an_old_backup_contains_no_deleted_rows(old_backup, tmp_path):
+    assert run("export", old_backup, tmp_path / "main.db") == 0
+
+    assert b"secret-" in old_backup.read_bytes()
+    assert b"secret-" not in (tmp_path / "main.db").read_bytes()
+
+
+@pytest.mark.parametrize("suffix", ["-wal", "-journal"])
+def test_export_refuses_a_name_that_has_an_old_log(old_backup, tmp_path, capsys, suffix):
+    (tmp_path / f"app.db{suffix}").write_bytes(b"old")
+
+    assert run("export", old_backup, tmp_path / "app.db") == 1
+    assert f"app.db{suffix}" in capsys.readouterr().err
+    assert not (tmp_path / "app.db").exists()
+    with (tmp_path / "app.db").open("wb") as redirected:
+        assert run("export", old_backup, f"/dev/fd/{redirected.fileno()}") == 1
+    assert not (tmp_path / "app.db").read_bytes()
 
 
 def test_backup_keeps_the_backup_of_another_cluster_and_replaces_its_own(directory, tmp_path, caplog):

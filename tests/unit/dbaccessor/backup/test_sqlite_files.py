@@ -191,6 +191,18 @@ def test_import_rolls_a_hot_journal_back_in_its_own_copy(tmp_path):
     assert crashed == {suffix: (tmp_path / f"crashed{suffix}").read_bytes() for suffix in crashed}
 
 
+@pytest.mark.parametrize("suffixes", [("", "-wal"), ("", "-wal", "-shm")])
+def test_import_includes_the_commits_in_a_write_ahead_log(tmp_path, suffixes):
+    with connect(tmp_path / "live") as live:
+        live.executescript("CREATE TABLE t AS SELECT 'old' AS a; PRAGMA journal_mode = WAL; UPDATE t SET a = 'new'")
+        for suffix in suffixes:
+            (tmp_path / f"crashed{suffix}").write_bytes((tmp_path / f"live{suffix}").read_bytes())
+    (tmp_path / "link").symlink_to("crashed")
+
+    with exported(sqlite_files.to_backup(tmp_path / "link", "main", MANIFEST, tmp_path), tmp_path) as database:
+        assert database.execute("SELECT a FROM t").fetchall() == [("new",)]
+
+
 @pytest.mark.parametrize("page_bytes", [4096, 1024])
 def test_import_keeps_the_order_of_a_custom_collation_or_names_the_remedy(tmp_path, page_bytes):
     def backwards(a, b):
