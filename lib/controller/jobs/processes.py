@@ -8,15 +8,22 @@ from __future__ import annotations
 import collections
 import contextlib
 import ctypes
+import errno
 import fcntl
+import itertools
 import os
+import pwd
 import signal
+import socket
 import struct
 import time
+import zlib
 from pathlib import Path
 from typing import Final, NamedTuple
 
-_NOBODY: Final = 65534  # The ids of the unprivileged user and group.
+_NOGROUP: Final = 65534
+# Neither distributions nor systemd allocate these user ids, and they are also valid in a container.
+_RUN_USERS: Final = range(60706, 61184)
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _PR_SET_NO_NEW_PRIVS: Final = 38
 _SIGEV_SIGNAL: Final = 0
@@ -43,14 +50,37 @@ def boottime() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def confine() -> None:
+def confine(job: str) -> None:
     """Drop root permanently, and adopt any descendant whose parent exits. Raises OSError."""
     if os.geteuid() == 0:
+        user = _reserve_user(job)
         os.setgroups([])
-        os.setgid(_NOBODY)
-        os.setuid(_NOBODY)
+        os.setgid(_NOGROUP)
+        os.setuid(user)
     _enable_prctl(_PR_SET_NO_NEW_PRIVS)
     _enable_prctl(_PR_SET_CHILD_SUBREAPER)
+
+
+def _reserve_user(job: str) -> int:
+    """Return a user id that no account or other run has, so that runs cannot read each other's files or memory.
+
+    A bound socket reserves the id until this process exits. A job gets the same id each time, if that id is free.
+    """
+    first = zlib.crc32(job.encode()) % len(_RUN_USERS)
+    with socket.socket(socket.AF_UNIX) as reservation:
+        for user in itertools.chain(_RUN_USERS[first:], _RUN_USERS[:first]):
+            with contextlib.suppress(KeyError):
+                pwd.getpwuid(user)
+                continue
+            try:
+                reservation.bind(f"\0ha-controller-job-user-{user}")
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
+            else:
+                reservation.detach()
+                return user
+    raise OSError(f"all user ids from {_RUN_USERS[0]} to {_RUN_USERS[-1]} are in use: run fewer jobs concurrently")
 
 
 class KillTimer:

@@ -278,7 +278,7 @@ def main() -> None:
     order_file, dial = descriptors
     order = messages.read_order(order_file)
     try:
-        processes.confine()
+        processes.confine(f"{order.name} {order.model}")
         for folder in (order.folder, os.environ["PYTHONPATH"]):
             if not os.access(folder, os.R_OK | os.X_OK):
                 raise OSError(f"user {os.getuid()} cannot read {folder}: start controllerd with a different --jobs-dir")
