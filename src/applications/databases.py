@@ -2,8 +2,9 @@
 
 The leader unit creates both, and publishes an `Access` for each relation in the peer databag. Every unit turns these
 into the grants that its controllerd enforces (`dbaccessor.network.tls.grants`). A unit omits the relations that it no
-longer sees, so revoking access needs neither a quorum nor the leader unit. Grants are not included in backups, so a
-restore never brings one back.
+longer sees, so revoking access needs neither a quorum nor the leader unit. The leader unit also lists the credentials
+in the controller database, so that a unit with outdated grants accepts neither a revoked credential, nor one whose
+database a restore has filled with another owner's data.
 
 Every unit also publishes its own endpoint, because the leader unit publishes nothing while it is leaving, or before it
 has installed the charm.
@@ -28,7 +29,7 @@ import options
 import paths
 from applications import client_relation, ownership, records, remembered
 from applications.ownership import Decision, Duplicate, Granted, Missing, Requester, Uncertain
-from controller.unit.database_records import Change, Record
+from controller.unit.database_records import Change, Credential, Record
 from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
 from dbaccessor.network.tls import grants
 from dbaccessor.support import files
@@ -226,6 +227,8 @@ def _assign_databases(
 ) -> bool:
     """Assign databases to the relations and update `accesses` in place. Return False if work remains."""
     by_id = {relation.id: relation for relation in relations}
+    has_had_databases = bool(accesses or remembered.read(charm))
+    is_listed = True
     for relation_id in accesses.keys() - by_id.keys():
         _revoke_credential(charm.model, accesses, relation_id)
     requests = read_requests(charm.model, relations, accesses)
@@ -241,6 +244,7 @@ def _assign_databases(
     else:
         decisions = requests.decide(db_records, accesses, missing)
         stored = {record.name: record for record in db_records}
+        entitled: dict[int, Record] = {}
         for requester in requests.requesters:
             relation = by_id[requester.relation]
             decision = decisions[relation.id]
@@ -248,10 +252,9 @@ def _assign_databases(
                 if not isinstance(decision, Record) or decision.name != requester.current:
                     _revoke_credential(charm.model, accesses, relation.id)
                 if isinstance(decision, Record):
-                    if decision.name not in stored:
-                        _warn_of_a_possible_rename(requester, db_records, accesses)
                     _store_record(decision, stored)
                     _ensure_credential(charm, relation, requester, decision.name, accesses)
+                    entitled[relation.id] = decision
                 else:
                     severity = Severity.LOST_DATA if isinstance(decision, Missing) else Severity.STOPS_WRITES
                     reason = _explain_wait(decision, requester, stored, missing, charm.app.name)
@@ -260,9 +263,25 @@ def _assign_databases(
                 problems[relation] = error
         if requests.requesters:
             remembered.write(charm, ownership.remember(missing, stored.values()))
+        if accesses or has_had_databases:
+            is_listed = _list_credentials(accesses, entitled)
     for relation, problem in problems.items():
         _report_problem(relation, problem, status)
-    return not problems
+    return is_listed and not problems
+
+
+def _list_credentials(accesses: Mapping[int, Access], entitled: Mapping[int, Record]) -> bool:
+    """Make the cluster accept only the credentials in `accesses`. Return False if a later hook must try again."""
+    credentials = [
+        Credential(grants.digest(access.database, access.authority), entitled.get(relation_id))
+        for relation_id, access in accesses.items()
+    ]
+    try:
+        records.set_credentials(credentials)
+    except Failure as error:
+        logger.info("leader: cannot update the cluster's list of credentials yet: %s", error)
+        return False
+    return True
 
 
 def _explain_wait(
@@ -293,27 +312,6 @@ def _explain_wait(
         f"{requester.title} may be the owner of {' or '.join(decision.databases[:3])}: {precondition}{command}"
         f" database={likeliest}, or database={NEW}"
     )
-
-
-def _warn_of_a_possible_rename(
-    requester: Requester, db_records: Sequence[Record], accesses: Mapping[int, Access]
-) -> None:
-    """Log a warning if the requester may own an unused database under a previous name.
-
-    When the charm name is unknown, a renamed application is indistinguishable from a new one.
-    """
-    used = {access.database for access in accesses.values()}
-    unused = (
-        record for record in db_records if record.owner and record.model == requester.model and record.name not in used
-    )
-    if names := [record.name for record in unused if "" in (record.charm, requester.charm)]:
-        logger.warning(
-            "%s is getting an empty database. If it used %s under another application name,"
-            " run hand-over-database application=%s",
-            requester.title,
-            " or ".join(names),
-            requester.name,
-        )
 
 
 def _report_problem(relation: ops.Relation, error: Exception, status: HookStatus) -> None:

@@ -330,8 +330,9 @@ class _Table:
             # Names are unique within a model, so a match means that Juju still lists a relation that the requester has
             # replaced.
             return is_same_model and is_same_name and is_same_request
-        is_same_charm = record.charm == requester.charm != ""  # The 0.5.0 library sends no charm name.
-        is_similar = is_same_charm or is_same_request or not record.known_as  # An unknown owner could be anyone.
+        # The charm's name is optional. Without it, a renamed application is indistinguishable from a new one.
+        may_be_same_charm = record.charm == requester.charm or "" in (record.charm, requester.charm)
+        is_similar = may_be_same_charm or is_same_request or not record.known_as  # An unknown owner could be anyone.
         return is_same_name or (is_same_model and is_similar)
 
     def _is_in_use(self, record: Record) -> bool:

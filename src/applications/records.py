@@ -7,7 +7,7 @@ from pathlib import Path
 
 import paths
 from controller.unit import control_client
-from controller.unit.database_records import DROP_SECONDS, RESTORE_SECONDS, Change, Record
+from controller.unit.database_records import DROP_SECONDS, RESTORE_SECONDS, Change, Credential, Record
 from controller.unit.failure import Failure
 
 
@@ -32,6 +32,11 @@ def create(wanted: Record) -> Record:
 def update(changes: Sequence[Change]) -> None:
     """Apply these changes atomically. Nothing is changed if a record was modified after it was read."""
     control_client.post(paths.STATE_DIR, "/databases/records", {"changes": changes}, dict[str, None])
+
+
+def set_credentials(credentials: Sequence[Credential]) -> None:
+    """Make the cluster accept these credentials and no others."""
+    control_client.post(paths.STATE_DIR, "/databases/credentials", {"credentials": credentials}, dict[str, None])
 
 
 def sizes() -> dict[str, int]:

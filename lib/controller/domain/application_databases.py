@@ -16,11 +16,12 @@ from typing import Final
 import msgspec
 
 from controller.node import Databases
-from controller.unit.database_records import PREFIX, Change, Record
+from controller.unit.database_records import PREFIX, Change, Credential, Record
 from dbaccessor import errors
 from dbaccessor.backup import archive
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.network.tls import grants
 from dbaccessor.support import decoding
 
 # The tables are created along with the first application database, because a schema patch could be held up by an
@@ -93,6 +94,36 @@ async def update(databases: Databases, changes: Sequence[Change]) -> None:
             await replace(tx, change)
 
     await databases.database(CONTROLLER).run(apply, deadline_seconds=_DEADLINE_SECONDS)
+
+
+async def set_credentials(databases: Databases, credentials: Sequence[Credential]) -> None:
+    """Make the cluster accept these credentials and no others. Idempotent.
+
+    Raises Refused if a new credential's record has changed since the caller read it, as it may in a restore.
+    """
+
+    async def apply(tx: Transaction) -> None:
+        await tx.execute(grants.CREATE_TABLE)
+        listed = await _read_digests(tx) or set()
+        current_records = await read(tx)
+        for digest in listed - {credential.digest for credential in credentials}:
+            await tx.execute(f"DELETE FROM {grants.TABLE} WHERE digest = ?", (digest,))
+        for credential in credentials:
+            if (record := credential.record) is not None and credential.digest not in listed:
+                if current_records.get(record.name) != record:
+                    raise errors.Refused(f"the owner or state of {record.name} changed concurrently")
+                await tx.execute(f"INSERT INTO {grants.TABLE} VALUES (?)", (credential.digest,))
+
+    controller = databases.database(CONTROLLER)
+    digests = await controller.run(_read_digests, read_only=True, deadline_seconds=_DEADLINE_SECONDS)
+    if digests != {credential.digest for credential in credentials}:
+        await controller.run(apply, deadline_seconds=_DEADLINE_SECONDS)
+
+
+async def _read_digests(tx: Transaction) -> set[str] | None:
+    if not (await tx.query(f"PRAGMA table_info({grants.TABLE})")).rows:
+        return None
+    return {str(digest) for (digest,) in (await tx.query(f"SELECT digest FROM {grants.TABLE}")).rows}
 
 
 async def replace(tx: Transaction, change: Change) -> None:

@@ -93,6 +93,16 @@ class Change(msgspec.Struct, frozen=True):
     after: Record
 
 
+class Credential(msgspec.Struct, frozen=True):
+    """A credential that is in force, identified by `dbaccessor.network.tls.grants.digest`.
+
+    `record` is the record that entitles it to its database. Without one, it stays valid only if it already is.
+    """
+
+    digest: str
+    record: Record | None = None
+
+
 def last_successor(records: Mapping[str, Record], name: str) -> Record | None:
     """Return the database that now serves the owner and request of `name`, or None if that is unknown.
 

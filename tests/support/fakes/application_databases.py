@@ -4,13 +4,14 @@ import json
 
 import msgspec
 
-from controller.unit.database_records import Change, Record
+from controller.unit.database_records import Change, Credential, Record
 
 
 class FakeDatabases:
     def __init__(self) -> None:
         self.records: dict[str, Record] = {}
         self.missing: dict[str, Record] = {}
+        self.credentials: set[str] = set()
         self.is_earlier_version = False
 
     @property
@@ -26,6 +27,7 @@ class FakeDatabases:
             ("GET", "/databases/sizes"): lambda _: dict.fromkeys(self.records, 3 << 20),
             ("POST", "/databases/add-application"): self._add,
             ("POST", "/databases/records"): self._update,
+            ("POST", "/databases/credentials"): self._set_credentials,
             ("POST", "/databases/restore"): self._restore,
             ("POST", "/databases/drop"): self._drop,
         }
@@ -46,6 +48,12 @@ class FakeDatabases:
         for change in msgspec.convert(asked["changes"], list[Change]):
             assert self.records[change.before.name] == change.before
             self.records[change.before.name] = change.after
+        return {"result": None}
+
+    def _set_credentials(self, asked):
+        credentials = msgspec.convert(asked["credentials"], list[Credential])
+        assert all(each.record in (None, *self.records.values()) for each in credentials)
+        self.credentials = {each.digest for each in credentials if each.record or each.digest in self.credentials}
         return {"result": None}
 
     def _restore(self, asked):

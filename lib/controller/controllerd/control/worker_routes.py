@@ -28,7 +28,7 @@ from controller.scheduler import service as jobs
 from controller.scheduler.installation import Installation
 from controller.scheduler.listing import MAX_LISTED_RUNS
 from controller.scheduler.service import Jobs
-from controller.unit.database_records import DROP_SECONDS, RESTORE_SECONDS, Change, Record
+from controller.unit.database_records import DROP_SECONDS, RESTORE_SECONDS, Change, Credential, Record
 
 # The fields of request bodies. Each has a name, a type, and a default value if the field is optional.
 _NAME: Final = ("name", str)
@@ -114,6 +114,14 @@ ROUTES: Final = (
     ),
     Route("GET", "/databases/records", domain_schema.NAME, application_databases.listing),
     Route("POST", "/databases/records", domain_schema.NAME, application_databases.update, (_CHANGES,), key="result"),
+    Route(
+        "POST",
+        "/databases/credentials",
+        domain_schema.NAME,
+        application_databases.set_credentials,
+        (("credentials", tuple[Credential, ...]),),
+        key="result",
+    ),
     Route("GET", "/databases/sizes", domain_schema.NAME, database_upkeep.sizes),
     Route(
         "POST",

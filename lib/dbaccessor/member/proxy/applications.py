@@ -7,6 +7,7 @@ the code that serves members, and the worker never sees its Hello, which could a
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
@@ -99,6 +100,25 @@ class Applications:
                 if grant not in grants:
                     self._log(ip, grant, _REVOKED)
                     task.cancel()
+            with contextlib.suppress(OSError, EOFError):  # This includes the timeout. The next tick tries again.
+                async with asyncio.timeout(revocation.POLL_SECONDS):
+                    await self._close_withdrawn()
+
+    async def _close_withdrawn(self) -> None:
+        """Close the connections whose credential the cluster no longer lists, even if this unit runs no hooks."""
+        connections = dict(self.connections)
+        if not connections or not (own_answer := await self.admitted.facts()).leading:
+            return
+        withdrawn = await confinement.find_withdrawn({grant for _, grant in connections.values()}, own_answer.dqlite_id)
+        for task, (ip, grant) in connections.items():
+            # A connection without an open database is refused at its Open, which tells the client why.
+            if not isinstance(withdrawn, wire.Failure) and grant in withdrawn and self._has_database(task):
+                self._log(ip, grant, _REVOKED)
+                task.cancel()
+
+    def _has_database(self, task: asyncio.Task[Any]) -> bool:
+        connection = self.admitted.connections.get(task)
+        return connection is not None and connection.pump is not None
 
     def _filter_answer(self, own: Answer) -> Answer:
         """Return only the fields that a client needs. The addresses let it find a new member before its charm does."""

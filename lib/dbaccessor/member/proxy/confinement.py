@@ -7,6 +7,8 @@ connection (engine/src/confinement.c). From then on, `RequestFilter` only reads 
 from __future__ import annotations
 
 import asyncio
+import json
+from collections.abc import Collection
 from typing import Final
 
 from dbaccessor import errors
@@ -16,6 +18,7 @@ from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.member.proxy.revocation import IDLE_CLIENT_SECONDS
+from dbaccessor.network.tls import grants
 from dbaccessor.network.tls.grants import Grant
 from dbaccessor.network.tls_stream import Stream
 from dbaccessor.sql import statements, values
@@ -31,6 +34,7 @@ _MAX_OPEN_BYTES: Final = 256
 _FAILURE: Final = 0  # A response type.
 _SQLITE_AUTH: Final = 23
 _IS_LISTED: Final = "SELECT count(*) FROM namespace_list WHERE namespace = ?"
+_FIND_WITHDRAWN: Final = f"SELECT json_group_array(value) FROM json_each(?) WHERE value NOT IN {grants.TABLE}"
 _NO_ENGINE: Final = (
     "the leader's libdqlite cannot serve applications: refresh to a charm that was built with the engine"
 )
@@ -65,7 +69,8 @@ async def _open(application: Stream, node: Stream, grant: Grant, body: bytes, dq
         reason = f"this credential only grants access to the database {grant.database}"
         await application.write(_encode_failure(wire.Failure(_SQLITE_AUTH, reason)))
         raise Forbidden(reason)
-    if (failure := await _check_listed(grant.database, dqlite_id)) is not None:
+    failure = await _check_listed(grant.database, dqlite_id) or await _check_credential(grant, dqlite_id)
+    if failure is not None:
         await application.write(_encode_failure(failure))
         return False
     raw_response = await _exchange(node, wire.encode(wire.Request(RequestType.OPEN, (grant.database, 0, ""))))
@@ -110,24 +115,54 @@ async def _check_listed(database: str, dqlite_id: int) -> wire.Failure | None:
 
     After a restore, a grant can outlive its database until the next hook. A client retries after NOT_FOUND.
     """
-    with await local_node.open_socket(dqlite_id) as node_socket:
-        node = Stream(node_socket)
-        open_request = wire.Request(RequestType.OPEN, (CONTROLLER, 0, ""))
-        response = _decode(await _exchange(node, wire.HELLO + wire.encode(open_request)))
-        if not isinstance(response, wire.Failure):
-            query = wire.Request(RequestType.QUERY_SQL, (0, _IS_LISTED), (database,))
-            response = _decode(await _exchange(node, wire.encode(query)))
-    match response:
+    match await _query_controller(dqlite_id, _IS_LISTED, database):
         case wire.RowsPart(rows=((1,),), done=True):
             return None
-        case wire.Failure(code=errors.NOT_LEADER):
-            return response
-        case wire.Failure():
-            return wire.Failure(errors.NOT_FOUND, f"cannot read the database list right now: {response.message}")
+        case wire.Failure() as failure:
+            return _retryable(failure, "the database list")
         case _:
             return wire.Failure(
                 errors.NOT_FOUND, f"the cluster has no database {database}: see the controllers' status"
             )
+
+
+async def _check_credential(grant: Grant, dqlite_id: int) -> wire.Failure | None:
+    """Return a failure unless the cluster's data accepts the credential. After a restore, a hook may confirm it."""
+    withdrawn = await find_withdrawn([grant], dqlite_id)
+    if isinstance(withdrawn, wire.Failure):
+        return _retryable(withdrawn, "the list of credentials")
+    if not withdrawn:
+        return None
+    reason = f"this credential for {grant.database} was revoked, or a restore has suspended it"
+    return wire.Failure(errors.NOT_FOUND, f"{reason}: see the controllers' status")
+
+
+async def find_withdrawn(candidates: Collection[Grant], dqlite_id: int) -> set[Grant] | wire.Failure:
+    """Return the grants that `grants.TABLE` does not list, or the node's failure. Raises OSError and EOFError."""
+    digests = {grant: grants.digest(grant.database, grant.authority) for grant in candidates}
+    match await _query_controller(dqlite_id, _FIND_WITHDRAWN, json.dumps(list(digests.values()))):
+        case wire.RowsPart(rows=((str(withdrawn),),), done=True):
+            return {grant for grant, digest in digests.items() if digest in withdrawn}
+        case wire.Failure() as failure:
+            return set() if f"no such table: {grants.TABLE}" in failure.message else failure
+        case _:
+            return wire.Failure(errors.NOT_FOUND, "the node's response is incomplete")
+
+
+async def _query_controller(dqlite_id: int, sql: str, parameter: str) -> wire.Response | None:
+    with await local_node.open_socket(dqlite_id) as node_socket:
+        node = Stream(node_socket)
+        open_request = wire.Request(RequestType.OPEN, (CONTROLLER, 0, ""))
+        response = _decode(await _exchange(node, wire.HELLO + wire.encode(open_request)))
+        if isinstance(response, wire.Failure):
+            return response
+        return _decode(await _exchange(node, wire.encode(wire.Request(RequestType.QUERY_SQL, (0, sql), (parameter,)))))
+
+
+def _retryable(failure: wire.Failure, subject: str) -> wire.Failure:
+    if failure.code == errors.NOT_LEADER:
+        return failure
+    return wire.Failure(errors.NOT_FOUND, f"cannot read {subject} right now: {failure.message}")
 
 
 async def _confine(node: Stream, grant: Grant) -> wire.Failure | None:

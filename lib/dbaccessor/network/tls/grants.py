@@ -3,10 +3,15 @@
 Each credential has its own authority, whose key was discarded after signing one certificate. The authority therefore
 identifies the application, and names in the certificate are ignored. These authorities are not in ca.pem, because a
 version without grant support would treat their certificates as those of ordinary clients.
+
+A unit's file changes only in its own hooks, so it can be outdated after a revocation or a restore. A credential must
+therefore also be listed in `TABLE`, in the controller database, which is replicated and restored with the data that it
+protects. The file alone decides only until the charm or a restore has created that table.
 """
 
 from __future__ import annotations
 
+import hashlib
 import logging
 from collections.abc import Iterable
 from pathlib import Path
@@ -19,6 +24,8 @@ from dbaccessor.support import decoding
 log = logging.getLogger(__name__)
 
 FILE_NAME: Final = "applications.json"
+TABLE: Final = "controller_database_credential"
+CREATE_TABLE: Final = f"CREATE TABLE IF NOT EXISTS {TABLE} (digest TEXT NOT NULL PRIMARY KEY)"
 # The size limit for any database (`dbaccessor.dqlite.workarounds.size_limits`).
 MAX_MIB: Final = 5120
 
@@ -30,6 +37,11 @@ class Grant(msgspec.Struct, frozen=True, rename="kebab", forbid_unknown_fields=T
     authority: str
     max_mib: Annotated[int, msgspec.Meta(ge=1, le=MAX_MIB)]
     max_connections: int
+
+
+def digest(database: str, authority: str) -> str:
+    """Return the row of `TABLE` that lets this authority's credential open this database."""
+    return hashlib.sha256(f"{database}\n{authority}".encode()).hexdigest()
 
 
 def render(grants: Iterable[Grant]) -> bytes:

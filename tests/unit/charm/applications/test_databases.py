@@ -20,7 +20,7 @@ from dbaccessor.network.tls import cert_files, grants
 from fakes.charm_machine import FOUNDED, OWN, SECRET, relation, relation_of, state
 from message_facts import has_facts
 
-SHOP = testing.Relation("controller", remote_app_name="shop", remote_app_data={"database": "controller"})
+SHOP = testing.Relation("controller", remote_app_name="shop", remote_app_data={"database": "controller", "charm": "s"})
 
 
 @pytest.fixture
@@ -159,14 +159,32 @@ def test_a_new_relation_gets_the_old_database_with_a_new_credential(machine, ser
     assert bag(served)["secret-tls"] not in {secret.id for secret in out.secrets}
 
 
-def test_the_log_warns_that_a_new_application_without_a_charms_name_may_be_a_renamed_one(machine, served):
-    mail = testing.Relation("controller", remote_app_name="mail", remote_app_data={"database": "mail"})
+def test_an_application_without_a_charms_name_waits_because_it_may_be_a_renamed_one(machine, served):
+    store = testing.Relation("controller", remote_app_name="store", remote_app_data={"database": "store"})
 
-    out = again(machine, served, relations={*served.get_relations("db-cluster"), mail})
+    out = again(machine, served, relations={*served.get_relations("db-cluster"), store})
 
-    assert bag(out, mail)["database"] == "app-mail"
-    warnings = " ".join(line.message for line in machine.context.juju_log if line.level == "WARNING")
-    assert has_facts(warnings, "app-shop", "hand-over-database application=mail")
+    assert "database" not in bag(out, store)
+    assert has_facts(out.unit_status.message, "hand-over-database application=store", "app-shop")
+
+
+def test_the_cluster_lists_a_credential_until_its_relation_is_removed(machine, served):
+    (grant,) = granted()
+    assert machine.controllerd.databases.credentials == {grants.digest(grant.database, grant.authority)}
+
+    again(machine, served, relations=served.get_relations("db-cluster"))
+
+    assert machine.controllerd.databases.credentials == set()
+
+
+@pytest.mark.parametrize(("owner", "count"), [("shop", 1), ("blog", 0)])
+def test_after_a_restore_a_credential_is_listed_again_only_for_its_own_data(machine, served, owner, count):
+    machine.controllerd.databases.credentials.clear()
+    machine.controllerd.databases.records["app-shop"] = Record(name="app-shop", owner=owner, request="controller")
+
+    again(machine, served)
+
+    assert len(machine.controllerd.databases.credentials) == count
 
 
 def test_a_lost_secret_is_replaced(machine, served):

@@ -60,6 +60,13 @@ def test_a_definite_owner_gets_its_database_again(record, requester):
     ("record", "requester"),
     [
         pytest.param(LOCAL, asks("store"), id="renamed"),
+        pytest.param(LOCAL, asks_as_released("store", database="store"), id="renamed, and sends no charm"),
+        pytest.param(asks_as_released().record("app-shop"), asks("store"), id="renamed, and sent no charm"),
+        pytest.param(
+            asks_as_released("remote-a", model="m").record("app-shop.1"),
+            asks_as_released("remote-b", model="m", database="store"),
+            id="renamed behind an offer, and sends no charm",
+        ),
         pytest.param(LOCAL, asks(charm="wiki"), id="another charm"),
         pytest.param(LOCAL, asks_as_released(), id="unknown charm"),
         pytest.param(LOCAL, asks("thief", charm="other", application="shop"), id="claimed name"),
@@ -84,15 +91,6 @@ def test_an_uncertain_owner_gets_neither_the_data_nor_an_empty_database(record, 
     ("record", "requester"),
     [
         pytest.param(LOCAL, asks("blog", charm="blog"), id="another application"),
-        pytest.param(RELEASED, asks_as_released("mail", database="mail"), id="database and library of 0.5.0"),
-        pytest.param(
-            asks_as_released().record("app-shop"), asks_as_released("mail", database="mail"), id="library of 0.5.0"
-        ),
-        pytest.param(
-            asks_as_released("remote-a", model="m").record("app-shop.1"),
-            asks_as_released("remote-b", model="m", database="mail"),
-            id="library of 0.5.0 and an offer",
-        ),
         pytest.param(LOCAL, asks(database="reports"), id="another name"),
         pytest.param(REMOTE, asks("store"), id="the same charm in another model"),
         pytest.param(Record(name="app-shop", state="dropped"), asks(), id="dropped"),

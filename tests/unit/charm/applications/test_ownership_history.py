@@ -99,9 +99,8 @@ class History(RuleBasedStateMachine):
         self.relations.pop(endpoint, None)
         self.granted.pop(endpoint, None)
 
-    @rule(charm=st.sampled_from(["shop", "blog"]))
+    @rule(charm=st.sampled_from(["shop", "blog", "wiki"]))
     def rename(self, charm):
-        """With the old library, nothing shows that the new name is the same application."""
         self.names[charm] = f"{charm}{next(self.numbers)}"
         for endpoint in list(self.relations):
             if endpoint.charm == charm:
@@ -176,7 +175,10 @@ class History(RuleBasedStateMachine):
         for endpoint, requester in requesters.items():
             decision = decisions[requester.relation]
             if not isinstance(decision, Record):
-                assert endpoint.charm in self.known_charms, f"a new, unrelated application waits: {decision}"
+                # An application that sends no charm name may be any other after a rename, and vice versa.
+                nameless = {each.charm for each in ENDPOINTS if each.has_old_library}
+                is_ambiguous = endpoint.has_old_library or nameless & self.known_charms
+                assert endpoint.charm in self.known_charms or is_ambiguous, f"a new application waits: {decision}"
                 continue
             found = self.content.get(decision.name, ())
             assert found == self.expected.get(endpoint, ("", ()))[1], f"{endpoint} gets other data in {decision.name}"

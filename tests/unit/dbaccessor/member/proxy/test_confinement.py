@@ -40,6 +40,7 @@ def test_no_byte_of_a_forbidden_request_passes(size):
 )
 def test_the_open_fails_on_a_node_that_cannot_confine(error, told, monkeypatch):
     monkeypatch.setattr(confinement, "_check_listed", lambda *_: asyncio.sleep(0))
+    monkeypatch.setattr(confinement, "_check_credential", lambda *_: asyncio.sleep(0))
     failure = confinement._encode_failure(wire.Failure(1, error))
     application, outer = socket.socketpair()
     node, inner = socket.socketpair()
@@ -77,6 +78,13 @@ def test_unreadable_database_list_fails_the_open_with_a_retryable_code(monkeypat
     assert "the cause" in failure.message
 
 
+def test_unreadable_list_of_credentials_fails_the_open_with_a_retryable_code(monkeypatch):
+    monkeypatch.setattr(confinement, "_check_listed", lambda *_: asyncio.sleep(0))
+
+    assert answer_to_open(monkeypatch, OPENED + fake_node.failure(1, "the cause")).code == errors.NOT_FOUND
+
+
 def test_a_connection_ends_if_the_node_does_not_confirm_its_limits(monkeypatch):
+    monkeypatch.setattr(confinement, "_check_credential", lambda *_: asyncio.sleep(0))
     with pytest.raises(confinement.Forbidden, match="not confirm"):
         answer_to_open(monkeypatch, OPENED + fake_node.rows(1), OPENED + fake_node.rows(0))
