@@ -55,7 +55,7 @@ def main(folder: Path, sizes: list[int]) -> None:
         cluster.kill(0)
 
         before = state(small)
-        for words in (("recover", small, "--apply"), ("restore", archive, "--into", small, "--put-aside")):
+        for words in (("recover", small, "--apply"), ("restore", archive, "--into", small, "--put-aside", "--partial")):
             for size in sizes:
                 leave_free(small / "filler", size)
                 full = hactl(*words)
@@ -69,7 +69,7 @@ def main(folder: Path, sizes: list[int]) -> None:
         assert rows(cluster, [0]) == list(range(10))
         assert cluster.epoch(0) == 1
         cluster.kill(0)
-        restoring = ("restore", archive, "--into", small, "--put-aside")
+        restoring = ("restore", archive, "--into", small, "--put-aside", "--partial")
         for epoch, words in ((2, ("recover", small, "--apply")), (3, restoring)):
             done = hactl(*words)
             assert done.returncode == 0, done.stderr

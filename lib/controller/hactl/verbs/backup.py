@@ -13,8 +13,9 @@ import msgspec
 import typer
 
 from controller.domain.history import events
-from controller.hactl import output, unit_service
+from controller.hactl import output, replaced_logins, unit_service
 from controller.hactl.output import Format, FormatOption
+from controller.hactl.replaced_logins import Outcome
 from controller.unit import control_client, unix_http
 from controller.unit.failure import Failure
 from dbaccessor.backup import archive, checking, database_list, earlier_file, pipes, progress, removed_databases
@@ -176,6 +177,9 @@ def restore(
         bool, typer.Option(help="Bootstrap the cluster specified in controller.conf from the archive.")
     ] = False,
     force: ForceOption = False,
+    partial: Annotated[
+        bool, typer.Option(help="Restore a backup of only some databases, and remove or empty all the others.")
+    ] = False,
     dry_run: Annotated[
         bool,
         typer.Option("--dry-run", help="Show what would be done and what would be lost, without changing anything."),
@@ -185,7 +189,8 @@ def restore(
     """Replace this controller's data with a backup.
 
     This controller starts a new epoch as a single-member cluster, and the other controllers then join it. The existing
-    data is replaced only after the restored data has been verified.
+    data is replaced only after the restored data has been verified. Users, passwords and agents' secrets stay as they
+    are now, if the existing data is readable. The command lists the users who can log in afterwards.
 
     On a unit, the command stops and restarts controllerd. Elsewhere, stop controllerd first. If the controllers that
     made the backup are still serving, --new-cluster or --force is required. The instances of machines added after the
@@ -215,12 +220,30 @@ def restore(
             output.warn(f"the backup contains workers, which every controller will run: {', '.join(workers)}")
         present = _list_cluster_databases(state_dir)
         effects = _effects_of_missing_databases(file, manifest)
+        if (manifest.left_out or effects) and not partial:
+            warning = restoring.removal(manifest, target, present).with_effects(effects).warning
+            raise Failure(
+                f"{source} is a partial backup, so nothing was changed: {warning}. Restore a full backup, or add"
+                " --partial to accept this"
+            )
+        from_leader = None if present is None else replaced_logins.ask_leader(state_dir)
         if dry_run:
             if not new_cluster and _has_models(file):
                 output.warn(UNKNOWN_INSTANCES)
             removal = restoring.removal(manifest, target, present).with_effects(effects)
-            _print_plan(source, manifest, target, workers, removal, format)
+            with archive.scratch_folder() as scratch_dir:
+                database = archive.unpack(file, Path(scratch_dir), only="controller", skims=True)[1].get("controller")
+                unpacked = {"controller": database} if database is not None else {}
+                logins = replaced_logins.apply(unpacked, manifest, target.store, from_leader)
+            _print_plan(source, manifest, target, workers, removal, logins, format)
             return
+        logins = Outcome()
+
+        def adjust(content: checking.Content) -> None:
+            nonlocal logins
+            _pause_jobs_without_database(content)
+            logins = replaced_logins.apply(content.databases, manifest, target.store, from_leader)
+
         state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         interrupts.describe(force_new_cluster.outcome_in(state_dir))
         with unit_service.stopped([state_dir]), force_new_cluster.owning([state_dir]):
@@ -233,7 +256,7 @@ def restore(
                 progress=output.warn,
                 inquiry=inquiry,
                 present=present,
-                adjust=_pause_jobs_without_database,
+                adjust=adjust,
             )
             text = f"restore {source.name}, made {manifest.made} by {manifest.version}"
             events.spool(state_dir, events.new(events.Kind.RESTORE, text, unix_http.actor()))
@@ -248,7 +271,7 @@ def restore(
         "cluster-uuid": result.identity.cluster_uuid,
         "epoch": msgspec.to_builtins(result.identity.epoch),
         "rows": {name: sum(tables.values()) for name, tables in result.rows.items()},
-        **_removal_fields(removal),
+        **_report_fields(removal, logins),
     }
     if not new_cluster and _MODELS in result.rows.get("controller", ()):
         output.warn(UNKNOWN_INSTANCES)
@@ -257,7 +280,7 @@ def restore(
         f"epoch {result.identity.epoch}"
     )
     rows = (f"  {name}: {count} rows, matching the archive" for name, count in document["rows"].items())
-    output.print_result(format, document, [head, *rows, *_removal_lines(removal), unit_service.next_step()])
+    output.print_result(format, document, [head, *rows, *_report_lines(removal, logins), unit_service.next_step()])
 
 
 def _list_cluster_databases(state_dir: Path) -> tuple[str, ...] | None:
@@ -272,12 +295,17 @@ def _list_cluster_databases(state_dir: Path) -> tuple[str, ...] | None:
         return None
 
 
-def _removal_fields(removal: Removal) -> dict[str, object]:
-    return {"removed": removal.names, "removal-warning": removal.warning or ""}
+def _report_fields(removal: Removal, logins: Outcome) -> dict[str, object]:
+    return {
+        "removed": removal.names,
+        "removal-warning": removal.warning or "",
+        "users": logins.users,
+        "logins": logins.summary,
+    }
 
 
-def _removal_lines(removal: Removal) -> list[str]:
-    return [] if removal.warning is None else [f"  {removal.warning}"]
+def _report_lines(removal: Removal, logins: Outcome) -> list[str]:
+    return [f"  {line}" for line in (removal.warning, logins.summary) if line]
 
 
 def _list_packages(file: Path) -> list[str]:
@@ -345,7 +373,13 @@ def _describe_lost_writes(manifest: Manifest, target: Target) -> str:
 
 
 def _print_plan(
-    file: Path, manifest: Manifest, target: Target, workers: list[str], removal: Removal, format: Format
+    file: Path,
+    manifest: Manifest,
+    target: Target,
+    workers: list[str],
+    removal: Removal,
+    logins: Outcome,
+    format: Format,
 ) -> None:
     lost = _describe_lost_writes(manifest, target)
     document = {
@@ -355,14 +389,14 @@ def _print_plan(
         "controller-id": target.controller_id,
         "cluster-uuid": target.cluster_uuid,
         "archive": msgspec.to_builtins(manifest),
-        **_removal_fields(removal),
+        **_report_fields(removal, logins),
     }
     lines = [
         f"would restore {file} into {target.store.state_dir}, in a new epoch:",
         f"  controller {target.controller_id} alone, cluster {target.cluster_uuid}",
         f"  {len(manifest.databases)} databases, saved {manifest.made} by controller {manifest.controller_id}",
         f"  lost: {lost}",
-        *_removal_lines(removal),
+        *_report_lines(removal, logins),
         "  the other controllers put their data aside and rejoin",
         "nothing was changed; to restore, run again without --dry-run",
     ]

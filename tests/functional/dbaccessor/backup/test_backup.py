@@ -164,13 +164,13 @@ def test_restored_cluster_has_the_backup_rows_and_grows(cluster, tmp_path: Path)
     run_sql(cluster, [0], *RICH)
     file = back_up(cluster, 0, tmp_path / "b.tar")
     insert(cluster, [0], range(3))  # After the backup: gone by the restore, and said to be in aside/.
-    running = hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside")
+    running = hactl("restore", file, "--partial", "--into", cluster.state_dir(0), "--put-aside")
     assert (running.returncode, "stop it first" in running.stderr) == (1, True)
     cluster.kill(0)
 
-    unasked = hactl("restore", file, "--into", cluster.state_dir(0))
+    unasked = hactl("restore", file, "--partial", "--into", cluster.state_dir(0))
     assert (unasked.returncode, "--put-aside" in unasked.stderr) == (1, True)
-    ran = hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
+    ran = hactl("restore", file, "--partial", "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
     assert "their instances keep running" in ran.stderr
     done = json_output(ran)
     assert done["cluster-uuid"] == "loopback"
@@ -206,7 +206,7 @@ def test_restore_epoch_exceeds_the_configured_db_epoch(cluster, tmp_path: Path):
     cluster.terminate(1)
 
     restored = json_output(
-        hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json"),
+        hactl("restore", file, "--partial", "--into", cluster.state_dir(0), "--put-aside", "--format", "json"),
     )
 
     assert restored["epoch"]["number"] == 3
@@ -220,7 +220,7 @@ def test_restore_epoch_exceeds_the_configured_db_epoch(cluster, tmp_path: Path):
 @pytest.mark.long
 def test_forced_restore_supersedes_the_epoch_of_a_live_cluster(cluster, tmp_path: Path):
     file = left_behind_with_a_backup(cluster, tmp_path)
-    words = ("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
+    words = ("restore", file, "--partial", "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
     refused = hactl(*words)
     assert (refused.returncode, "that cluster is still running" in refused.stderr) == (1, True), refused.stderr
 
@@ -245,7 +245,7 @@ def test_restore_works_after_the_only_autoincrement_table_was_dropped(cluster, t
     file = back_up(cluster, 0, tmp_path / "b.tar")
     cluster.kill(0)
 
-    ran = hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside")
+    ran = hactl("restore", file, "--partial", "--into", cluster.state_dir(0), "--put-aside")
 
     assert ran.returncode == 0, ran.stderr
 
@@ -310,7 +310,9 @@ def test_database_missing_from_archive_list_is_usable_after_restore(cluster, tmp
     assert hactl("--state-dir", cluster.state_dir(0), "backup", tmp_path / "b.tar", *words).returncode == 0
     cluster.kill(0)
 
-    ran = hactl("restore", tmp_path / "b.tar", "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
+    ran = hactl(
+        "restore", tmp_path / "b.tar", "--partial", "--into", cluster.state_dir(0), "--put-aside", "--format", "json"
+    )
 
     assert json_output(ran)["rows"].keys() == set(wanted)
     assert "acts: added to the database list" in ran.stderr
@@ -336,9 +338,9 @@ def test_restore_bootstraps_another_cluster_only_with_new_cluster(cluster, tmp_p
     cluster.kill(0)
     cluster.configure([5], told=[5], **{"cluster-uuid": "other", "bootstrap-controller": "5"})
 
-    refused = hactl("restore", file, "--into", cluster.state_dir(5))
+    refused = hactl("restore", file, "--partial", "--into", cluster.state_dir(5))
     assert (refused.returncode, "--new-cluster" in refused.stderr) == (1, True)
-    assert hactl("restore", file, "--into", cluster.state_dir(5), "--new-cluster").returncode == 0
+    assert hactl("restore", file, "--partial", "--into", cluster.state_dir(5), "--new-cluster").returncode == 0
     cluster.start(5)
     cluster.wait(lambda: cluster.serving(5), "it serves")
     assert cluster.status(5)["cluster"]["uuid"] == "other"
@@ -352,7 +354,7 @@ def test_restore_accepts_special_characters_in_the_directory_name(cluster, tmp_p
     file = back_up(cluster, 0, tmp_path / "b.tar")
 
     cluster.kill(0)
-    done = json_output(hactl("restore", file, "--into", tmp_path / "a%20b#c?d", "--format", "json"))
+    done = json_output(hactl("restore", file, "--partial", "--into", tmp_path / "a%20b#c?d", "--format", "json"))
 
     assert done["rows"]["t"] == 4
     assert done["rows"]["controller"] > 0
@@ -386,7 +388,7 @@ def test_a_restore_killed_at_any_step_leaves_the_old_data_or_the_new(tmp_path: P
         cluster.form(1)
         insert(cluster, [0], [9])
         cluster.kill(0)
-        done = hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--force", crash=step)
+        done = hactl("restore", file, "--partial", "--into", cluster.state_dir(0), "--put-aside", "--force", crash=step)
         crashed = done.returncode == -signal.SIGKILL
         assert crashed or done.returncode == 0, done.stderr
         cluster.start(0)
@@ -429,7 +431,7 @@ def test_restore_on_a_spare_machine_is_refused_while_the_original_serves(cluster
     cluster.form(1)
     insert(cluster, [0], range(2))
     file = back_up(cluster, 0, tmp_path / "b.tar")
-    words = ("restore", file, "--into", tmp_path / "spare", "--format", "json")
+    words = ("restore", file, "--partial", "--into", tmp_path / "spare", "--format", "json")
 
     refused = hactl(*words)
 

@@ -7,6 +7,7 @@ _CHARM = "tests/unit/charm/applications/test_databases.py::"
 _OWNERS = "tests/unit/charm/applications/test_ownership.py::"
 _ACTIONS = "tests/unit/charm/actions/test_application_databases.py::"
 _UPKEEP = "tests/functional/controller/test_database_upkeep.py::"
+_CREDENTIALS = "tests/functional/controller/test_application_credentials.py::"
 _PROXY = "dbaccessor.member.proxy."
 
 CHANGES = (
@@ -89,6 +90,18 @@ CHANGES = (
         _PROXY + "confinement:_check_listed",
         "lambda database, dqlite_id: asyncio.sleep(0)",
         _MEMBERS + "test_a_credential_opens_its_database_only_once_the_cluster_lists_it",
+    ),
+    Change(
+        "a credential opens a database although the cluster does not list the credential",
+        _PROXY + "confinement:_check_credential",
+        "lambda grant, dqlite_id: asyncio.sleep(0)",
+        _CREDENTIALS + "test_after_a_restore_only_credentials_that_are_valid_then_and_now_open_a_database",
+    ),
+    Change(
+        "a revoked credential keeps its connections on a unit that runs no hooks",
+        _PROXY + "applications:Applications._close_withdrawn",
+        "lambda self: asyncio.sleep(0)",
+        _CREDENTIALS + "test_a_revoked_credential_loses_its_database_although_no_grant_has_changed",
     ),
     Change(
         "an abandoned database is restored without the operator's word",

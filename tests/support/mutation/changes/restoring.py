@@ -4,8 +4,28 @@ from mutation.change import Change
 
 _MISTAKES = "tests/functional/dbaccessor/standalone/test_mistakes.py::"
 _SERVING = _MISTAKES + "test_a_restored_member_that_finds_the_others_serving_never_replaces_their_data"
+_ACCESS = "tests/functional/controller/api/test_restored_access.py::"
 
 CHANGES = (
+    Change(
+        "a restore brings back removed users and old passwords",
+        "controller.domain.restored_access:_copy_users",
+        "lambda controller, current: None",
+        _ACCESS + "test_whatever_was_revoked_after_the_backup_stays_revoked",
+    ),
+    Change(
+        "a restore brings back the secrets of removed machines",
+        "controller.domain.restored_access:_changed_secrets",
+        "lambda saved, current: []",
+        _ACCESS + "test_whatever_was_revoked_after_the_backup_stays_revoked",
+    ),
+    Change(
+        "a restore brings back an application's revoked credential",
+        "controller.domain.restored_access:_limit_credentials",
+        "lambda controller, current: original(controller, None)",
+        "tests/functional/controller/test_application_credentials.py"
+        "::test_after_a_restore_only_credentials_that_are_valid_then_and_now_open_a_database",
+    ),
     Change(
         "a dry run does not name the databases that the backup lacks",
         "dbaccessor.backup.removed_databases:compare",

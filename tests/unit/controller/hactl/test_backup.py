@@ -89,7 +89,7 @@ def test_backup_to_a_directory_is_a_usage_error(short: Path, words: tuple[str, .
 
 def small_archive(path: Path, table: str = "orders", names: tuple[str, ...] = ("controller",), **more) -> Path:
     with closing(sqlite3.connect(path.with_suffix(".db"))) as database:
-        database.executescript(f"PRAGMA journal_mode = WAL; CREATE TABLE {table} (uuid)")
+        database.executescript(f"PRAGMA journal_mode = WAL; CREATE TABLE {table} (uuid, name, life)")
     content = path.with_suffix(".db").read_bytes()
     path.with_suffix(".db").unlink()
     digest = hashlib.sha256(content).hexdigest()
@@ -152,10 +152,21 @@ def test_dry_run_names_the_leaders_databases_that_the_backup_lacks(short: Path, 
 def test_dry_run_reports_what_is_kept_if_the_clusters_databases_are_unknown(tmp_path: Path):
     file = small_archive(tmp_path / "b.tar", names=("app-shop",), left_out=("app-blog",))
 
-    done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state"), "--dry-run"])
+    done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state"), "--dry-run", "--partial"])
 
     assert "all databases are removed except app-shop" in done.stdout
     assert "are not kept by a restore: app-blog" in done.stdout
+
+
+@pytest.mark.parametrize("dry_run", [(), ("--dry-run",)])
+def test_a_partial_backup_is_not_restored_without_a_confirmation(tmp_path: Path, dry_run: tuple[str, ...]):
+    file = small_archive(tmp_path / "b.tar", left_out=("model-1",))
+
+    done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state"), *dry_run])
+
+    assert done.exit_code == 1
+    assert has_facts(done.output, "partial backup", "model-1", "--partial")
+    assert not (tmp_path / "state").exists()
 
 
 def test_a_backup_without_data_is_not_restored(tmp_path: Path):
