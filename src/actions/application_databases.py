@@ -121,7 +121,10 @@ class DatabaseActions(ops.Object):
                     f"{error}. No other database was changed. If list-databases shows {name}, drop it"
                 ) from error
             outcome = f"{name} is a copy of {restored.note}"
-            if receiver is not None and restored.known_as not in ("", receiver.known_as):
+            if not restored.known_as:
+                outcome += "; the backup does not record its owner, so check whose data it holds"
+                receiver = None
+            elif receiver is not None and restored.known_as != receiver.known_as:
                 outcome += f", which belonged to {restored.known_as}"
                 receiver = None
             application = "APPLICATION" if receiver is None else receiver.owner.partition("@")[0]
@@ -134,7 +137,7 @@ class DatabaseActions(ops.Object):
                 {
                     "database": name,
                     "done": outcome,
-                    "next": f"juju run {self._charm.app.name}/leader {hand_over}",
+                    "next": results.command(f"juju run {self._charm.app.name}/leader {hand_over}"),
                 }
             )
             # Trigger a hook on the leader unit, so that its status offers the copy to a waiting application. A unit

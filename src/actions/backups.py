@@ -28,7 +28,7 @@ class BackupActions(ops.Object):
                 "size": str(backup.size),
                 "databases": str(backup.databases),
                 **({"s3": backup.copy} if backup.copy else {}),
-                "to-restore": f"juju run {self._unit} restore-backup file={backup.file.name}",
+                "to-restore": results.command(f"juju run {self._unit} restore-backup file={backup.file.name}"),
             }
         )
 

@@ -72,7 +72,7 @@ class UnitActions(ops.Object):
             else:
                 impact += "; each unit will first wait up to an hour for its job runs in progress"
         command = f"juju refresh {self._charm.app.name} --path FILE  # omit --path to use Charmhub"
-        event.set_results({"result": f"ready; {impact}", "next": command})
+        event.set_results({"result": f"ready; {impact}", "next": results.command(command)})
 
     def resume_refresh(self, event: ops.ActionEvent) -> None:
         if workload.restart_pending_seconds() is None:
@@ -154,7 +154,7 @@ class UnitActions(ops.Object):
         event.set_results(
             {
                 "result": "controllerd is stopped, and will stay stopped across hooks and reboots",
-                "next": f"juju run {self._unit} start-service",
+                "next": results.command(f"juju run {self._unit} start-service"),
                 **({"careful": warning} if warning else {}),
             }
         )
@@ -195,7 +195,8 @@ class UnitActions(ops.Object):
             apply = data_repair.is_confirmed(self._unit, confirmed_unit)
             if apply:
                 self._charm.unit.status = ops.MaintenanceStatus("replacing the cluster's data")
-            event.set_results(work(apply))
+            outcome = work(apply)
+            event.set_results(outcome | ({"next": results.command(outcome["next"])} if "next" in outcome else {}))
         except (Failure, OSError) as error:
             event.fail(str(error))
         if apply:

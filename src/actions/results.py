@@ -31,6 +31,14 @@ def listing(name: str, entries: Sequence[_T], line: Callable[[_T], str]) -> dict
     return results | ({"not-shown": str(len(entries) - len(included))} if len(entries) > len(included) else {})
 
 
+def command(line: str) -> str:
+    """Return a result that the operator can paste into a shell.
+
+    Juju prints results as YAML, which wraps a long string at about 80 columns unless it contains a line break.
+    """
+    return f"{line}\n"
+
+
 @contextlib.contextmanager
 def fail_on_error(event: ops.ActionEvent) -> Iterator[None]:
     """Fail the action with the error message if the block raises Failure or OSError."""

@@ -52,9 +52,8 @@ class UserActions(ops.Object):
         with files.replacing(path, temporary=directory / ".new") as file:
             file.write(f"{response['registration']}\n".encode())
         (paths.STATE_DIR / "registration").unlink(missing_ok=True)  # Up to 0.2.0, all users shared this file.
-        event.set_results(
-            {"user": response["user"], "file": str(path), "next": f"juju ssh {self._unit} sudo cat {path}"}
-        )
+        command = results.command(f"juju ssh {self._unit} sudo cat {path}")
+        event.set_results({"user": response["user"], "file": str(path), "next": command})
 
 
 def _change_user(event: ops.ActionEvent, operation: str) -> None:

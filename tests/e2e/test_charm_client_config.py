@@ -42,7 +42,7 @@ def test_registration_string_registers_a_client_and_stays_secret(one_unit: Clien
     earlier = get_client_config(client)
     assert earlier["status"] == "completed", earlier
     file = earlier["results"]["file"]
-    assert earlier["results"]["next"] == f"juju ssh {UNIT} sudo cat {file}"
+    assert earlier["results"]["next"] == f"juju ssh {UNIT} sudo cat {file}\n"
     void = client.exec(UNIT, ["cat", file]).stdout.strip()
     done = get_client_config(client)
     text = client.exec(UNIT, ["cat", file]).stdout.strip()

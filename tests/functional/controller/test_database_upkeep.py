@@ -197,7 +197,20 @@ def test_backup_without_records_from_before_the_handover_needs_no_confirmation(c
 
         copy = await database_upkeep.restore(databases, backup, "app-shop", NEW)
 
-        assert (copy.application, copy.request) == ("shop", "orders")
+        assert copy.state == "ready"
+
+    on_one_node(cluster, play)
+
+
+def test_a_copy_from_a_backup_without_records_is_not_attributed_to_the_present_owner(cluster, tmp_path):
+    backup = backup_of(tmp_path, "CREATE TABLE item (n)")
+
+    async def play(_, databases):
+        await application_databases.add(databases, "app-shop", "blog")
+
+        copy = await database_upkeep.restore(databases, backup, "app-shop", NEW)
+
+        assert (copy.known_as, copy.requests) == ("", ())
 
     on_one_node(cluster, play)
 

@@ -181,7 +181,7 @@ def test_registration_goes_to_a_root_only_file_not_the_results(machine: Machine)
     results = machine.context.action_results
     assert results is not None
     path = machine.state_dir / "registrations" / "admin"
-    assert results == {"user": "admin", "file": str(path), "next": f"juju ssh {APP}/0 sudo cat {path}"}
+    assert results == {"user": "admin", "file": str(path), "next": f"juju ssh {APP}/0 sudo cat {path}\n"}
     assert path.read_text() == "hac1_secret\n"
     assert path.stat().st_mode & 0o777 == 0o600
 

@@ -212,19 +212,20 @@ def test_a_drop_forgets_a_missing_database(model):
 
 
 @pytest.mark.parametrize("fate", ["in use", "abandoned", "missing"])
-def test_the_next_command_of_a_restore_names_application_and_request(model, tmp_path, fate):
+def test_the_next_command_of_a_restore_names_application_and_request(model, monkeypatch, tmp_path, fate):
     (tmp_path / "backup.tar").touch()
     model.relate(reports := asking("shop", database="reports"))
     database = model.told(reports)
     if fate == "abandoned":
         model.run("hand-over-database", database="new", application="shop", request="reports")
     elif fate == "missing":
-        del model.records[database]
+        saved = model.records.pop(database)
         model.relate()
+        monkeypatch.setattr(records, "restore", lambda _file, _database, name, _confirm: saved.copied(name, "then"))
 
     restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database=database)
 
-    assert restored["next"].endswith(" application=shop request=reports")
+    assert restored["next"].endswith(" application=shop request=reports\n")
 
 
 def give_the_blogs_database_to_the_shop(model):
@@ -248,7 +249,7 @@ def test_the_next_command_never_gives_a_copy_to_another_application(model, monke
 
     restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database="app-blog")
 
-    assert restored["next"].endswith(" application=APPLICATION")
+    assert restored["next"].endswith(" application=APPLICATION\n")
 
 
 @pytest.mark.parametrize("is_blog_related", [True, False])
@@ -284,13 +285,23 @@ def test_a_drop_that_was_killed_before_juju_saved_its_changes_can_be_repeated(mo
     assert model.records["app-shop"].state == "dropped"
 
 
+def test_the_next_command_names_no_receiver_unless_the_backup_records_one(model, monkeypatch, tmp_path):
+    (tmp_path / "backup.tar").touch()
+    monkeypatch.setattr(records, "restore", lambda _, database, name, _confirm: Record(name=database).copied(name, "t"))
+
+    restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database="app-shop")
+
+    assert restored["next"].endswith(" application=APPLICATION\n")
+    assert has_facts(restored["done"], "does not record its owner")
+
+
 def test_the_next_command_without_a_receiver_fits_any_application(model, tmp_path):
     (tmp_path / "backup.tar").touch()
     model.relate(without=[SHOP])
 
     restored = model.run("restore-database", file=str(tmp_path / "backup.tar"), database="app-shop")
 
-    assert restored["next"].endswith(" application=APPLICATION")
+    assert restored["next"].endswith(" application=APPLICATION\n")
 
 
 def test_the_status_offers_a_restored_copy_immediately(model, tmp_path):

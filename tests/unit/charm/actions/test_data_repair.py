@@ -75,7 +75,7 @@ def test_restore_dry_run_reports_losses_and_the_apply_command(machine: Machine, 
     assert results.keys() == {"would-do", "lost", "next"}
     assert has_facts(results["would-do"], "replace", "all units", "2 databases", file)
     assert has_facts(results["lost"], "after 2026-11-22T03:00:00Z")
-    assert results["next"] == f"juju run control/0 restore-backup apply=control/0 file={file}"
+    assert results["next"] == f"juju run control/0 restore-backup apply=control/0 file={file}\n"
     assert not machine.systemd.running, "a dry run starts and stops nothing"
 
 
@@ -126,7 +126,7 @@ def test_restore_on_a_held_unit_suggests_start_service(machine: Machine, hactl: 
 
     results = run(machine, "restore-backup", file=str(tmp_path / "ha.tar"), apply="control/0")
 
-    assert results["next"] == "juju run control/0 start-service"
+    assert results["next"] == "juju run control/0 start-service\n"
     assert not machine.systemd.running
 
 
@@ -140,7 +140,7 @@ def test_recover_dry_run_reports_chosen_data_and_unknowns(machine: Machine, hact
     assert results == {
         "lost": "/old: 2 entries",
         "not-compared": "controller 1",
-        "next": "juju run control/0 recover-cluster apply=control/0 salvage=true 'from=/old /new'",
+        "next": "juju run control/0 recover-cluster apply=control/0 salvage=true 'from=/old /new'\n",
     }
 
 

@@ -79,7 +79,7 @@ def test_a_backup_is_made_listed_and_offered_for_a_restore(unit: Machine):
 
     file = Path(made["file"])
     assert (file.parent, file.read_text()) == (paths.BACKUPS, "saved\n")
-    assert made["to-restore"] == f"juju run control/0 restore-backup file={file.name}"
+    assert made["to-restore"] == f"juju run control/0 restore-backup file={file.name}\n"
     listed = run(unit, "list-backups")
     assert listed["backups"] == f"{file.name}  6 bytes  control/0"
     assert [backup["file"] for backup in json.loads(listed["json"])] == [file.name]
