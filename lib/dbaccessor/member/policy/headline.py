@@ -40,6 +40,9 @@ def summarize(status: Status) -> Headline:
         return Headline(local, Line("waiting", "the leader unit has not joined the cluster yet; see the units' status"))
     if not _is_serving(status) or any(wait.for_ == "listen" for wait in status.waits):
         return Headline(local, local)  # This controller cannot assess the cluster, so repeat its own line.
+    if cluster.problem == remedies.REMOVED_VOTERS:
+        blocked = Line("blocked", _fit(_describe_problem(cluster)))
+        return Headline(local if local.level == "blocked" else blocked, blocked)
     return Headline(local, Line("active", _describe_cluster(status, cluster)))
 
 

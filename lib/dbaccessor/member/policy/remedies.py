@@ -24,6 +24,8 @@ _ABSENCE_PHRASES: Final = {
     "stop": "is not responding: it was shut down and may be restarting",
 }
 
+REMOVED_VOTERS: Final = "removed machines still have every vote"
+
 _COMPARE_AUTHORITIES: Final = "compare the clocks and the authorities in ca.pem on both machines"
 
 # The Juju equivalent of each `dbaccessor` subcommand.
@@ -199,6 +201,14 @@ def no_quorum(
         )
     reason, remedy = not_responding(conf, lost_ids, absences, has_quorum=False, rebooting=rebooting)
     return f"no quorum: {reason}", remedy
+
+
+def removed_voters(conf: ControllerConf, leader_id: str, address: str) -> tuple[str, str]:
+    """Return (problem, remedy) for a cluster whose voters have all departed, but still run and do not know it.
+
+    If one of them stops, the others give its vote to a stand-by, which removes them. Stopping two loses the quorum.
+    """
+    return REMOVED_VOTERS, f"switch off only {address} ({named(conf, [leader_id])}) until this clears"
 
 
 def split(conf: ControllerConf | None, rivals: Sequence[str]) -> tuple[str, str]:

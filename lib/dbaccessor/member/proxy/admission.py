@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from dbaccessor.network.handshake import PURPOSES, Answer, Hello, newer_epoch
 from dbaccessor.network.tls.tls_contexts import Peer
-from dbaccessor.state.identity import controller_of
+from dbaccessor.state.identity import controller_of, node_name
 
 # Other versions match these two texts to decide whether a node may give up its data, so never reword them.
 _DEPARTED = "has departed for good"
@@ -74,13 +74,14 @@ def check_departed(hello: Hello, own: Answer, peer: Peer, departed: Collection[s
     A controller has left permanently if controller.conf lists it as departed, or if its certificate's authority was
     replaced. It may still connect as long as raft lists it as a member, because the quorum that removes it may need its
     vote. The certificate proves the controller id, but not the Dqlite id in the Hello, so raft must list a member with
-    both ids.
+    both ids. The leader that this node follows is a member too, although a new node's log does not show that yet.
     """
     if not peer.retired and peer.controller_id not in departed:
         return None
     is_member = any(m.dqlite_id == hello.dqlite_id and controller_of(m.name) == peer.controller_id for m in own.members)
+    is_leader = own.leader == node_name(peer.controller_id, hello.dqlite_id)
     is_joining = hello.request is not None and hello.request.operation == "join"
-    if is_member and not is_joining:
+    if (is_member or is_leader) and not is_joining:
         return None
     if peer.controller_id in departed:
         return Refusal("lost", f"member {peer.controller_id} {_DEPARTED}")

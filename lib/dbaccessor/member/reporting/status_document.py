@@ -67,7 +67,7 @@ class StatusDocument:
         cluster_section = None
         if view.identity is not None:
             verdict = _assess_health(view, view.identity, conf, status_record.waits, running=self.node.running)
-            verdict = _add_stall(verdict, view, conf)
+            verdict = _check_removed_voters(view, conf, self.dialer.book) or _add_stall(verdict, view, conf)
             units = conf.units if conf is not None else {}
             cluster_section = _build_cluster_section(
                 view, view.identity, verdict, self.dialer.book, self.roster.known.dropped, units
@@ -176,6 +176,24 @@ def _is_joining(member: Member, view: ClusterView, conf: ControllerConf | None) 
     has_run = last_answer is not None and last_answer.running
     is_new = member.role is Role.SPARE or controller_id not in conf.db_bind_addresses
     return is_new and not has_run and remedies.may_be_rebooting(conf, view.unchanged_seconds.get(controller_id, 0.0))
+
+
+def _check_removed_voters(
+    view: ClusterView, conf: ControllerConf | None, book: AddressBook
+) -> tuple[Health, str, str] | None:
+    """Return a verdict if only departed controllers vote, so that no other member can take over and remove them.
+
+    If the quorum needs the leader, a vote is vacant or has failed, and the leader gives it to a stand-by unaided.
+    """
+    if conf is None or not view.leader or conf.controller_id in conf.departed:
+        return None
+    if any(m.role is Role.VOTER and controller_of(m.name) not in conf.departed for m in view.members):
+        return None
+    follower_ids = {m.dqlite_id for m in view.members if m.name != view.leader}
+    if not quorum.has_quorum(view.members, follower_ids & (view.alive - view.member_problems.keys())):
+        return None
+    leader_id = controller_of(view.leader)
+    return "degraded", *remedies.removed_voters(conf, leader_id, book.addresses.get(leader_id, "the leader"))
 
 
 def _add_stall(

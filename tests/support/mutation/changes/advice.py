@@ -15,4 +15,11 @@ CHANGES = (
         "lambda state_dir: None",
         "tests/unit/controller/hactl/test_without_controllerd.py::test_subcommand_on_a_blocked_unit_points_to_juju_status",
     ),
+    Change(
+        "a new member refuses the data of a leader whose unit was removed",
+        "dbaccessor.member.proxy.admission:node_name",
+        "lambda *_: 'nobody'",
+        "tests/unit/dbaccessor/member/proxy/test_admission.py"
+        "::test_node_without_a_log_admits_a_departed_peer_only_as_its_leader",
+    ),
 )

@@ -69,3 +69,11 @@ def test_departed_or_retired_peer_is_admitted_only_under_its_own_id(peer: Peer, 
 
     assert (admission.check_hello(asks, facts, peer, departed) is None) is served
     assert (admission.check_departed(asks, facts, peer, departed) is None) is served
+
+
+@pytest.mark.parametrize("peer", [Peer("1"), Peer("1", retired=True)])
+@pytest.mark.parametrize(("leader", "served"), [("controller-1-8", True), ("controller-2-8", False), ("", False)])
+def test_node_without_a_log_admits_a_departed_peer_only_as_its_leader(peer: Peer, leader: str, served: bool):
+    facts = msgspec.structs.replace(OWN, leader=leader)
+
+    assert (admission.check_hello(HELLO, facts, peer, departed=("1",)) is None) is served
