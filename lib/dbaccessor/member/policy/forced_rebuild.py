@@ -8,10 +8,11 @@ then guarantees that the silent controllers are shut down.
 from __future__ import annotations
 
 from dbaccessor.dqlite import quorum
+from dbaccessor.dqlite.raft.disk_log import NO_ENTRY
 from dbaccessor.member.policy import remedies
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.policy.epochs import later_epoch, newer_epoch, rival_notice
-from dbaccessor.member.policy.situation import Running, View
+from dbaccessor.member.policy.situation import Peer, Running, View
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.support import natural_order
 
@@ -40,7 +41,7 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
     epoch_problem = "" if view.conf is None else later_epoch(view.conf, identity)
     refusal = (
         _check_epoch_and_leader(view, identity)
-        or _check_is_voter(running.role, identity, voters)
+        or _check_is_voter(view, identity, running, voters)
         or _check_log_is_newest(view, identity, running)
         or _check_quorum_is_lost(view, identity, voters)
     )
@@ -61,6 +62,23 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
     return Reconfigure(others, f"rebuild-cluster {origin}", gives_up)
 
 
+def remedy(view: View, identity: Identity, running: Running, *, is_voter: bool) -> str:
+    """Return how to continue with the newest log among the responding members. Each of them gives the same advice."""
+    departed = view.conf.departed if view.conf is not None else ()
+    local = Peer(identity.controller_id, running=True, last=running.last, votes=is_voter)
+    peers = (p for p in view.peers_with_data if p.epoch == identity.epoch and p.superseded is None)
+    nodes = [local, *(p for p in peers if p.controller_id not in departed)]
+    nodes.sort(key=lambda node: natural_order.key(node.controller_id))
+    newest = max(nodes, key=lambda node: (node.last, _can_rebuild(node)))
+    if newest.last == NO_ENTRY:
+        return f"use {remedies.for_mode(view.conf).recover} with a copy of another member's data, or restore a backup"
+    return remedies.continue_with(view.conf, newest.controller_id, can_rebuild=_can_rebuild(newest))
+
+
+def _can_rebuild(node: Peer) -> bool:
+    return node.running and bool(node.votes)
+
+
 def _check_epoch_and_leader(view: View, identity: Identity) -> str | None:
     """Return a refusal if a peer follows a leader, or if a newer or rival epoch exists."""
     for peer in view.peers_with_data:
@@ -76,15 +94,15 @@ def _check_epoch_and_leader(view: View, identity: Identity) -> str | None:
     return None if rival is None else f"{rival.reason}: {rival.remedy}"
 
 
-def _check_is_voter(role: str, identity: Identity, voters: frozenset[str]) -> str | None:
-    if role != "voter":
-        return f"this node is a {role or 'node of unknown role'}: choose one that was a voter"
-    # Check the log as well as `role`: if the log does not list this node as a voter, its list of voters may be stale.
-    return (
-        None
-        if identity.name in voters
-        else "this node's own log does not list it as a voter: choose one that was a voter"
-    )
+def _check_is_voter(view: View, identity: Identity, running: Running, voters: frozenset[str]) -> str | None:
+    if running.role != "voter":
+        problem = f"this node is a {running.role or 'node of unknown role'}"
+    elif identity.name not in voters:
+        # If the log does not list this node as a voter, its list of voters may be stale.
+        problem = "this node's own log does not list it as a voter"
+    else:
+        return None
+    return f"{problem}, so it cannot rebuild the cluster: {remedy(view, identity, running, is_voter=False)}"
 
 
 def _check_log_is_newest(view: View, identity: Identity, running: Running) -> str | None:
@@ -104,12 +122,12 @@ def _check_log_is_newest(view: View, identity: Identity, running: Running) -> st
             f" ({advice.status} there shows why it is not), or, to discard the writes that only it has, stop"
             f" {advice.process} there and repeat with {advice.force}"
         )
-    newest = max(same_epoch, key=lambda p: (p.last, p.running), default=None)
+    newest = max(same_epoch, key=lambda p: (p.last, p.running, _can_rebuild(p)), default=None)
     if newest is None or newest.last <= running.last:
         return None
     problem = f"{view.named(newest.controller_id)} has a newer log ({newest.last}; here {running.last})"
     if newest.running:
-        return f"{problem}: run the command on {view.named(newest.controller_id)}"
+        return f"{problem}: {remedies.continue_with(view.conf, newest.controller_id, can_rebuild=_can_rebuild(newest))}"
     return (
         f"{problem}, but its node is not running: get that node running ({advice.status} there shows why it is not), or"
         f" use {advice.recover} with its directory"

@@ -51,7 +51,7 @@ class Remedies:
     after_removal: str
     gone: str
     gone_with_quorum: str
-    rebuild: str
+    rebuild: str  # `{}` stands for the member to continue with.
     force: str
     recover: str
     grow: str
@@ -71,7 +71,7 @@ CHARM: Final = Remedies(
     after_removal="remove this unit's service",
     gone="remove permanently lost units",
     gone_with_quorum="remove permanently lost units",
-    rebuild="run the rebuild-cluster action on the unit to continue with",
+    rebuild="run the rebuild-cluster action on {}",
     force="force=true",
     recover="hactl recover",
     grow="add units until there are three",
@@ -90,7 +90,7 @@ IN_PROCESS: Final = Remedies(
     after_removal="stop this process permanently",
     gone="list the lost controllers as departed",
     gone_with_quorum="list the lost controllers as departed",
-    rebuild="call DbAccessor.rebuild on the controller to continue with",
+    rebuild="call DbAccessor.rebuild on {}",
     force="force=True",
     recover="dbaccessor recover",
     grow="add members until there are three",
@@ -111,8 +111,7 @@ STANDALONE: Final = Remedies(
     gone="repair the network; as a last resort for permanently lost machines, run dbaccessor rebuild, which"
     " can lose writes",
     gone_with_quorum="use dbaccessor replace-member or remove-member if a machine is permanently lost",
-    rebuild="run dbaccessor status on the other members and fix what it reports; as a last resort, which can"
-    " lose writes, run dbaccessor rebuild on the member to continue with",
+    rebuild="run dbaccessor rebuild on {}",
     force="--force",
     recover="dbaccessor recover",
     grow="add members until there are three: dbaccessor add-member",
@@ -181,8 +180,6 @@ def no_quorum(
 
     A silent controller that is not in `members` has not joined yet, so it is reported as starting, not as failed.
     """
-    if not silent:
-        return f"no quorum, although every remaining {for_mode(conf).noun} is responding", for_mode(conf).rebuild
     lost_ids = [i for i in silent if i in members]
     if not lost_ids:
         return f"no quorum until {named(conf, silent)} {'has' if len(silent) == 1 else 'have'} started", ""
@@ -190,7 +187,9 @@ def no_quorum(
         surviving_ids = {conf.controller_id, *members} - set(lost_ids)
         has_voter = not conf.db_voters or not surviving_ids.isdisjoint(conf.db_voters)
         if len(surviving_ids) > 1 or not has_voter:
-            action = "rebuild-cluster" if has_voter else "recover-cluster"
+            # Until they have departed, a rebuild is refused unless the operator confirms that their machines are off.
+            rebuild = "rebuild-cluster" if set(lost_ids) <= set(conf.departed) else "rebuild-cluster force=true"
+            action = rebuild if has_voter else "recover-cluster"
             return "no quorum: too many voters were removed", f"unless a new unit has their storage, run {action}"
         # `juju status` shows only 120 characters, which is not enough to name several units.
         count = len(conf.pending_units)
@@ -201,6 +200,17 @@ def no_quorum(
         )
     reason, remedy = not_responding(conf, lost_ids, absences, has_quorum=False, rebooting=rebooting)
     return f"no quorum: {reason}", remedy
+
+
+def continue_with(conf: ControllerConf | None, controller_id: str, *, can_rebuild: bool) -> str:
+    """Return how to restart the cluster from this controller's data. Only a running voter can rebuild it."""
+    advice = for_mode(conf)
+    name = named(conf, [controller_id])
+    if conf is not None and advice is CHARM and (unit := conf.units.get(controller_id)):
+        return f"juju run {unit} {'rebuild' if can_rebuild else 'recover'}-cluster"
+    if can_rebuild:
+        return advice.rebuild.format(name)
+    return f"stop {name}, and run {advice.recover} on its state directory"
 
 
 def removed_voters(conf: ControllerConf, leader_id: str, address: str) -> tuple[str, str]:

@@ -6,7 +6,7 @@ from typing import Final
 
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
-from dbaccessor.member.policy import cluster_identity, epochs, remedies, witnesses
+from dbaccessor.member.policy import cluster_identity, epochs, forced_rebuild, remedies, witnesses
 from dbaccessor.member.policy.actions import Reconfigure, Wait
 from dbaccessor.member.policy.situation import Peer, Running, View
 from dbaccessor.modes import Rule
@@ -31,7 +31,7 @@ def decide(view: View, conf: ControllerConf, identity: Identity, running: Runnin
     wait = (
         _check_leader_or_rival(view, identity)
         or _check_election(view, identity, running)
-        or _check_configuration(view, conf)
+        or _check_configuration(view, conf, identity, running)
         or _check_members_silent(view, others)
         or _check_log_is_newest(conf, identity, running)
     )
@@ -103,7 +103,7 @@ def _check_election(view: View, identity: Identity, running: Running) -> Wait | 
     return Wait("leader", ELECTION) if is_recent and others and others <= running_ids else None
 
 
-def _check_configuration(view: View, conf: ControllerConf) -> Wait | None:
+def _check_configuration(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Wait | None:
     """Return a Wait unless controller.conf shows that no other controller can hold data (precondition 1).
 
     The file must assign this controller an address, be newer than the last join, and list no peer that may have data.
@@ -124,8 +124,8 @@ def _check_configuration(view: View, conf: ControllerConf) -> Wait | None:
             view.peer(i).unchanged_seconds < _ELECTION_HOLD_TIMES * view.hold_seconds for i in listed_ids
         ):
             return Wait("leader", ELECTION)  # A peer has just returned, and needs time to start its node and to vote.
-        if not silent_ids and (replaced_wait := _check_replaced_data(view, conf)):
-            return replaced_wait
+        if not silent_ids:
+            return _check_replaced_data(view, conf) or _advise_repair(view, conf, identity, running)
         members = [controller_of(name) for name in view.members]
         rebooting_ids = [i for i in silent_ids if remedies.may_be_rebooting(conf, view.peer(i).unchanged_seconds)]
         absences = {i: view.peer(i).absence for i in silent_ids}
@@ -141,6 +141,15 @@ def _check_configuration(view: View, conf: ControllerConf) -> Wait | None:
             remedies.for_mode(conf).newer_conf,
         )
     return None
+
+
+def _advise_repair(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Wait:
+    """Return the Wait for a cluster that has no quorum although no remaining controller is silent."""
+    remedy = forced_rebuild.remedy(view, identity, running, is_voter=running.role == "voter")
+    if stopped := view.named(*(p.controller_id for p in view.peers_with_data if not p.running)):
+        status = remedies.for_mode(conf).status
+        remedy = f"run {status} on {stopped} and fix what it reports; as a last resort, which can lose writes, {remedy}"
+    return Wait("leader", f"no quorum, although every remaining {view.noun} is responding", remedy)
 
 
 def _check_replaced_data(view: View, conf: ControllerConf) -> Wait | None:

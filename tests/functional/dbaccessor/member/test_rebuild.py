@@ -63,7 +63,7 @@ def test_rebuild_restores_quorum_of_five_and_survivors_rejoin(cluster: Cluster):
     )
     done, reason = rebuild(cluster, standbys[0], force=True)
     assert not done
-    assert "choose one that was a voter" in reason
+    assert "cannot rebuild the cluster" in reason
 
     done, reason = rebuild(cluster, survivor, force=True)
 

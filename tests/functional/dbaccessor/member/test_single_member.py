@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from clusters.loopback import Cluster
+from clusters.offline import hactl
 from clusters.rows import read, write
 from dbaccessor import errors, timing
 from message_facts import has_facts
@@ -290,3 +291,28 @@ def test_outdated_majority_stays_out_after_the_survivor_is_gone(cluster):
 
     for n in (1, 2):
         cluster.wait(lambda n=n: list((cluster.state_dir(n) / "aside").glob("dqlite-*")), f"{n} puts its data aside")
+
+
+@pytest.mark.long
+def test_surviving_stand_bys_advise_a_recovery_that_keeps_the_data(cluster):
+    cluster.form(5)
+    write(cluster, *range(5), value=1)
+    voters = [n for n, role in cluster.roles(0).items() if role == "voter"]
+    stand_bys = [n for n in range(5) if n not in voters]
+    cluster.wait(lambda: all(m["lag"] == 0 for m in cluster.status(0)["cluster"]["members"]), "all have the row")
+    cluster.kill(*voters)
+    cluster.configure(stand_bys, departed=list(map(str, voters)), units={str(n): f"ha/{n}" for n in stand_bys})
+
+    def commands() -> set[str]:
+        return {cluster.status(n)["cluster"]["advice"] for n in stand_bys}
+
+    cluster.wait(lambda: all("recover-cluster" in command for command in commands()), "both advise a recovery")
+    (command,) = commands()
+    (chosen,) = (n for n in stand_bys if command == f"juju run ha/{n} recover-cluster")
+    cluster.terminate(chosen)
+    recovery = hactl("recover", cluster.state_dir(chosen), "--apply")
+    assert recovery.returncode == 0, recovery.stderr
+    cluster.start(chosen)
+
+    cluster.wait(lambda: cluster.role_counts(chosen) == (2, 0, 0), "both are voters")
+    assert read(cluster, *stand_bys) == [1]

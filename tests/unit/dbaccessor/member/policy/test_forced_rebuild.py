@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
-from dbaccessor.member.policy import forced_rebuild
+from dbaccessor.member.policy import forced_rebuild, single_member
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.policy.situation import Disk, Peer, View
 from dbaccessor.state.identity import Epoch
@@ -63,7 +63,7 @@ NEVER = {
     "a newer epoch": ({"peers": (dataclasses.replace(stuck("1"), epoch=E2), silent("2"))}, "epoch 2 (cccc) exists"),
     "a newer epoch by hearsay": ({"heard_epoch": E2}, "epoch 2 (cccc) exists"),
     "a spare": ({"running": dataclasses.replace(LONELY, role="spare")}, "this node is a spare"),
-    "an older log": ({"peers": (stuck("1", term=4, index=2), silent("2"))}, "run the command on controller 1"),
+    "an older log": ({"peers": (stuck("1", term=4, index=2), silent("2"))}, "controller 1 has a newer log"),
     "an unknown log": ({"peers": (stuck("1", term=0, index=0), silent("2"))}, "has not yet reported"),
     "a quorum": ({"peers": (stuck("1"), silent("2"))}, "2 of 3 voters are responding"),
     "a newer log at rest": (
@@ -129,7 +129,7 @@ def test_refusal_names_the_running_node_among_equally_new_logs(force: bool):
     answer = forced_rebuild.plan(dataclasses.replace(view, members=(*NAMES, "controller-3-103")), VOTERS, force=force)
 
     assert isinstance(answer, str)
-    assert "run the command on controller 3" in answer
+    assert answer.startswith("controller 3 has a newer log")
 
 
 def test_stopped_members_without_newer_logs_need_no_force():
@@ -206,3 +206,41 @@ def test_rebuild_never_overrides_a_leader_or_a_newer_log():
             assert run is LONELY
             assert all(not p.leader and (not p.answers or NO_ENTRY < p.last <= run.last) for p in (one, two))
     assert done
+
+
+@pytest.mark.parametrize("votes", list(itertools.product([False, True], repeat=2)))
+@pytest.mark.parametrize("indexes", [(50, 50), (50, 51), (51, 50)])
+def test_statuses_and_refusals_advise_one_command_that_is_accepted(votes: tuple[bool, bool], indexes: tuple[int, int]):
+    """Controllers 0 and 1 remain of a cluster whose other members, all of them voters, have departed."""
+    names = tuple(f"controller-{n}-10{n}" for n in range(5))
+    voters = frozenset(name for name, is_voter in zip(names, (*votes, True, True, True), strict=True) if is_voter)
+
+    def view_of(n: int) -> View:
+        conf = msgspec.structs.replace(
+            NAMED,
+            controller_id=str(n),
+            db_bind_addresses={"0": "10.0.0.10", "1": "10.0.0.11"},
+            departed=("2", "3", "4"),
+            units={"0": "ha/0", "1": "ha/1"},
+        )
+        other = dataclasses.replace(stuck(str(1 - n), index=indexes[1 - n]), votes=votes[1 - n], name=names[1 - n])
+        return View(
+            conf=conf,
+            disk=Disk(identity=msgspec.structs.replace(ME, controller_id=str(n), dqlite_id=100 + n)),
+            running=dataclasses.replace(
+                LONELY, role="voter" if votes[n] else "stand-by", last=LastEntry(3, indexes[n])
+            ),
+            peers=(other, silent("2"), silent("3"), silent("4")),
+            members=names,
+        )
+
+    views = [view_of(0), view_of(1)]
+    (command,) = {single_member.decide(v, v.conf, v.disk.identity, v.running).remedy for v in views}
+    outcomes = [forced_rebuild.plan(view, voters, force=False) for view in views]
+
+    _, _, unit, action = command.split()
+    chosen = int(unit[-1])
+    assert indexes[chosen] == max(indexes)
+    assert isinstance(outcomes[chosen], Reconfigure) == (action == "rebuild-cluster")
+    assert action == "rebuild-cluster" or not any(isinstance(outcome, Reconfigure) for outcome in outcomes)
+    assert all(outcome.endswith(command) for outcome in outcomes if isinstance(outcome, str))
