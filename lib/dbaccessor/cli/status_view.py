@@ -28,7 +28,10 @@ class Words(NamedTuple):
 
 CONTROLLER: Final = Words("controller", "ha-controller")
 MEMBER: Final = Words("member", "dbaccessor")
-_FORGET_DROPPED: Final = "once those machines no longer exist: hactl sql --write --yes 'DELETE FROM controller_dropped'"
+_FORGET_DROPPED: Final = (
+    'once those machines no longer exist: hactl sql --write --yes "DELETE FROM controller_dropped'
+    ' WHERE controller_id IN ({})"'
+)
 
 
 def exit_code(status: Status) -> int:
@@ -129,9 +132,9 @@ def _problems(status: Status, now: datetime.datetime, words: Words) -> Iterator[
     dropped = cluster.dropped if cluster is not None and not is_tentative else ()
     if rejoining := ", ".join(i for i in dropped if i in conf.db_bind_addresses):
         yield f"dropped {rejoining}: each rejoins when it starts; do not start one that cannot reach this machine", ""
-    if unlisted := ", ".join(i for i in dropped if i not in conf.db_bind_addresses):
-        remedy = _FORGET_DROPPED if words == CONTROLLER else ""
-        yield f"dropped {unlisted}: keep their machines off until this message disappears", remedy
+    if unlisted := [i for i in dropped if i not in conf.db_bind_addresses]:
+        remedy = _FORGET_DROPPED.format(", ".join(f"'{i}'" for i in unlisted)) if words == CONTROLLER else ""
+        yield f"dropped {', '.join(unlisted)}: keep their machines off until this message disappears", remedy
     if conf.db_unresolved:
         yield f"no address yet for controller {', '.join(natural_order.sort(conf.db_unresolved))}", ""
     for note in status.address_notes:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import json
+import shlex
+import sqlite3
 from typing import Any
 
 import pytest
@@ -297,6 +300,18 @@ def test_only_hactl_says_how_to_clear_the_dropped_members(words: status_view.Wor
 
     has_remedy = has_facts(shown, "dropped 18", "no longer exist", "hactl sql", "controller_dropped")
     assert has_remedy == (words == status_view.CONTROLLER)
+
+
+def test_the_command_clears_only_the_dropped_members_that_it_is_shown_for():
+    conf = document()["conf"] | {"db-bind-addresses": {"0": "db0", "1": "db1"}}
+    shown = text(conf=conf, cluster=cluster(dropped=["1", "2", "10"]))
+    (command,) = (line.partition("no longer exist: ")[2] for line in shown.splitlines() if "no longer exist" in line)
+
+    with contextlib.closing(sqlite3.connect(":memory:")) as database:
+        database.execute("CREATE TABLE controller_dropped (controller_id TEXT)")
+        database.executemany("INSERT INTO controller_dropped VALUES (?)", [("1",), ("2",), ("3",), ("10",)])
+        database.execute(shlex.split(command)[-1])
+        assert database.execute("SELECT * FROM controller_dropped").fetchall() == [("1",), ("3",)]
 
 
 def test_dropped_member_that_is_still_listed_may_be_started():

@@ -35,7 +35,10 @@ ELSEWHERE = {
     ("cli/status_view.py", "see `hactl engine`"): "only controllerd has workers",
     (
         "cli/status_view.py",
-        "once those machines no longer exist: hactl sql --write --yes 'DELETE FROM controller_dropped'",
+        (
+            'once those machines no longer exist: hactl sql --write --yes "DELETE FROM controller_dropped'
+            ' WHERE controller_id IN ({})"'
+        ),
     ): "only hactl shows it",
     (
         "member/policy/reasons.py",
@@ -115,7 +118,7 @@ def test_member_whose_peers_answer_without_a_node_is_not_told_to_rebuild_first()
 
     wait = decide(dataclasses.replace(SURVIVOR, conf=served, peers=peers))
 
-    assert wait.remedy.startswith("run dbaccessor status on the other members")
+    assert wait.remedy.startswith("run dbaccessor status on members 1, 2")
 
 
 def test_controller_without_a_unit_is_named_by_its_id():
@@ -141,7 +144,7 @@ def test_new_unit_advises_a_repair_only_after_a_long_silence(seconds: float, adv
 
 @pytest.mark.parametrize(
     ("members", "voters", "action"),
-    [("0123", "012", "rebuild-cluster"), ("012", "12", "recover-cluster")],
+    [("0123", "012", "rebuild-cluster force=true"), ("012", "12", "recover-cluster")],
     ids=["two survive", "no voter does"],
 )
 def test_pending_unit_is_not_said_to_restore_a_quorum_that_needs_a_repair(members: str, voters: str, action: str):
