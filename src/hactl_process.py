@@ -17,7 +17,7 @@ _OPTION = re.compile(r"--(force|salvage|new-cluster)\b")
 
 def with_parameters(text: str) -> str:
     """Return hactl's message with the action's parameters in place of options: `--force` becomes `force=true`."""
-    return _OPTION.sub(r"\1=true", text)
+    return _OPTION.sub(r"\1=true", text).replace("with --use", "with force=true, as the only directory in `from`")
 
 
 def run(words: Sequence[str], files: Sequence[str], log: Callable[[str], None]) -> dict[str, Any]:

@@ -55,6 +55,8 @@ def recover(
     """
     switches = [f"--{flag}" for flag, enabled in (("salvage", salvage), ("force", force), ("apply", apply)) if enabled]
     sources = directories or [str(paths.STATE_DIR)]
+    if force and len(directories) == 1:
+        switches.append(f"--use={directories[0]}")  # Accept it even if a later epoch has superseded it.
     report = hactl_process.run(["recover", "--into", str(paths.STATE_DIR), *switches], sources, log)
     (chosen,) = (d for d in report["directories"] if d["chosen"])
     source = f"{chosen['directory']}, whose log ends at index {chosen['index']}"

@@ -29,7 +29,6 @@ from hook_facts import Facts
 logger = logging.getLogger(__name__)
 
 _ASIDE = "aside"
-_DATA = "dqlite"
 _STORAGES = "storages.json"
 _NOT_MOVED = (_ASIDE, _STORAGES, "lost+found")
 
@@ -93,12 +92,9 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
             is_covered = identity.has_left or identity.epoch == cluster.epoch
             is_settled = (identity.cluster_uuid == cluster.uuid and is_covered) or old_storage.is_recovered(folder)
             if identity.cluster_uuid and not is_settled:
-                # Recovery rejects a directory with another cluster's identity. The data subdirectory has no identity,
-                # so it gets this cluster's.
-                source = folder if identity.cluster_uuid == cluster.uuid else folder / _DATA
                 return ops.BlockedStatus(
                     f"{folder} may contain writes that the cluster lacks: move it elsewhere, or preview what reverting"
-                    f" to it would discard: juju run {facts.unit} recover-cluster force=true from={source}"
+                    f" to it would discard: juju run {facts.unit} recover-cluster force=true from={folder}"
                 )
         return None
     storage_names = _read_json(_STORAGES, dict[str, str])
@@ -113,10 +109,17 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
     if not needed_storages or (is_member and (cluster is None or cluster.health != "no-quorum")):
         return None
     attach = f"juju add-unit {facts.unit.rpartition('/')[0]} --attach-storage {' or '.join(needed_storages)}"
-    override = f"juju run {facts.unit} rebuild-cluster force=true" if is_member else f"hactl recover, from {_ASIDE}/"
+    override = f"juju run {facts.unit} {'rebuild-cluster force=true' if is_member else _recovery_from_aside()}"
     return ops.BlockedStatus(
         f"this unit's storage {'may be' if is_member else 'is'} outdated: {attach}; if that storage is lost: {override}"
     )
+
+
+def _recovery_from_aside() -> str:
+    """Return the action that previews a recovery from the data that was put aside most recently."""
+    folder = paths.STATE_DIR / _ASIDE
+    newest = max(folder.glob("*-*"), key=lambda directory: directory.name.partition("-")[2], default=folder / "DIR")
+    return f"recover-cluster force=true from={newest}"
 
 
 def note(node: Status | None) -> str | None:

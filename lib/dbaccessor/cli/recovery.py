@@ -54,7 +54,7 @@ def plan(request: Request, *, strict: bool = False, inquiry: Inquiry | None = No
         raise force_new_cluster.CannotRecover(
             f"{proposal.chosen.path} is not a member's own state directory: specify the destination with --into"
         )
-    target = force_new_cluster.target(destination, proposal.chosen.identity)
+    target = force_new_cluster.recovery_target(destination, proposal.chosen.identity)
     chosen = proposal.chosen
     matches = (c for c in proposal.candidates if c.path.resolve() == destination.resolve())
     proposal = comparison.replacing(proposal, next(matches, None) or comparison.inspect(destination))

@@ -59,6 +59,7 @@ async def announce(
     async def write(tx: Transaction) -> None:
         lowest_version = await _lowest_version(tx, identity.controller_id)
         await schema.apply(tx, patches, own_version=len(patches), lowest_version=lowest_version)
+        await _forget_other_cluster(tx, identity.cluster_uuid)
         await tx.execute(_UPSERT, (identity.controller_id, str(identity.dqlite_id), identity.name, address, generation))
         await tx.execute(
             "UPDATE controller_node SET version = ?, application = ? WHERE controller_id = ?",
@@ -90,7 +91,7 @@ async def rows(database: Database) -> tuple[tuple[NodeRow, ...], tuple[Known, ..
     return nodes, tuple(Known(i, n, a, dropped=True) for i, n, a, g in result.rows if g is None)
 
 
-async def record_joining(database: Database, request: MembershipRequest, generation: int) -> None:
+async def record_joining(database: Database, request: MembershipRequest, generation: int, cluster_uuid: str) -> None:
     """Write a node's row before the leader adds the node. `generation` is the higher of the node's and the leader's."""
     row = (request.controller_id, str(request.dqlite_id), request.name, request.address, generation)
 
@@ -99,6 +100,7 @@ async def record_joining(database: Database, request: MembershipRequest, generat
         if not (await tx.query("PRAGMA table_info(controller_node)")).rows:
             patches = schema.controller_patches()
             await schema.apply(tx, patches, own_version=len(patches), lowest_version=0)
+        await _forget_other_cluster(tx, cluster_uuid)
         await tx.execute(_UPSERT, row)
 
     await database.run(write)
@@ -121,6 +123,17 @@ async def _execute(database: Database, sql: str, *rows: Parameters) -> None:
             await tx.execute(sql, row)
 
     await database.run(execute)
+
+
+async def _forget_other_cluster(tx: Transaction, cluster_uuid: str) -> None:
+    """If the data was recovered from another cluster, delete that cluster's members.
+
+    Their rows would block schema patches, and their generations could keep the last member from continuing alone.
+    """
+    renaming = """UPDATE controller_config SET value = ?1 WHERE "key" = 'cluster-uuid' AND value <> ?1"""
+    if (await tx.execute(renaming, (cluster_uuid,))).rows_affected:
+        await tx.execute("DELETE FROM controller_node")
+        await tx.execute("DELETE FROM controller_dropped")
 
 
 async def _lowest_version(tx: Transaction, controller_id: str) -> int:

@@ -65,7 +65,7 @@ class Leader:
         self._stored = tuple(members)
 
     def leading(self) -> Leading | None:
-        return Leading(100, self.conf, tuple(self.members), frozenset(self.alive)) if self.leads else None
+        return Leading(100, self.conf, tuple(self.members), frozenset(self.alive), "u") if self.leads else None
 
     def survey(self) -> Survey | None:
         retiring = self.retiring | {100 + int(n) for n in self.conf.departed}

@@ -212,7 +212,10 @@ def _choose_newest(candidates: tuple[Candidate, ...]) -> Candidate:
     """Return the newest directory. Raises Undecided if an operator has to choose."""
     usable = [c for c in candidates if not c.problem]
     if not usable:
-        raise Undecided("none of these directories contains usable data")
+        raise Undecided(
+            "none of these directories contains usable data: specify another member's directory or one under aside/,"
+            " or restore a backup"
+        )
     identified = [(c, c.identity) for c in usable if c.identity is not None]
     if unidentified := [c for c in usable if c.identity is None]:
         if len(candidates) == 1:

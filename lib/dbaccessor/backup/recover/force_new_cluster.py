@@ -101,6 +101,27 @@ def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = No
     return Target(store, controller_id, target_uuid, disk_changes.highest_epoch(into), cluster_id)
 
 
+def recovery_target(into: Path, chosen: Identity | None) -> Target:
+    """Return the target of a recovery. Raises CannotRecover.
+
+    The charm chooses the name of its cluster, so data from another cluster is given that name.
+    """
+    configuration = configuration_of(into)
+    if configuration is None or chosen is None or configuration.cluster_uuid in ("", chosen.cluster_uuid):
+        return target(into, chosen)
+    if configuration.mode is Mode.CHARM:
+        return target(into, None)
+    raise CannotRecover(
+        f"the configuration in {into} is for cluster {configuration.cluster_uuid}, but the data belongs to"
+        f" {chosen.cluster_uuid}: recover into an empty directory, and start its member with that cluster name"
+    )
+
+
+def is_foreign(candidate: Candidate, where: Target) -> bool:
+    """Return whether the candidate is known to hold the data of a cluster with another name than the target's."""
+    return candidate.identity is not None and candidate.identity.cluster_uuid != where.cluster_uuid
+
+
 def configuration_of(into: Path) -> ControllerConf | None:
     reader = conf.ConfReader(into / conf.FILE_NAME)
     reader.read()
@@ -125,7 +146,9 @@ def execute(plan: Plan, where: Target) -> Identity:
         if chosen.log.damage:
             disk_log.cut(staging, chosen.members.closed)
         node.recover(staging, identity.dqlite_id, identity.name)
-        members = comparison.members_known(comparison.of_one_cluster(plan.candidates, chosen.identity))
+        related = comparison.of_one_cluster(plan.candidates, chosen.identity)
+        # The members of another cluster never learn of this epoch, and their ids may belong to other machines here.
+        members = comparison.members_known(c for c in related if not is_foreign(c, where))
         return tuple(k for k in members if k.controller_id != where.controller_id)
 
     used_numbers = [disk_changes.highest_epoch(c.state_dir) for c in plan.candidates if c.state_dir is not None]
@@ -240,8 +263,15 @@ def ask_other_controllers(
     """Query the other controllers' epochs, and return the target updated with the highest known epoch number.
 
     Raises CannotRecover if any of them follows a leader, has a newer log than `chosen`, or cannot be queried but does
-    not count as absent either (`dbaccessor.network.inquiry`). `force` skips these checks.
+    not count as absent either (`dbaccessor.network.inquiry`), or if `chosen` is from another cluster. `force` skips
+    these checks.
     """
+    if chosen is not None and chosen.identity is not None and is_foreign(chosen, where) and not force:
+        raise CannotRecover(
+            f"the data in {chosen.path} belongs to cluster {chosen.identity.cluster_uuid}: to replace all data of"
+            f" cluster {where.cluster_uuid} with it, switch off the old cluster's machines and add --force"
+        )
+    candidates = [candidate for candidate in candidates if not is_foreign(candidate, where)]
     where = dataclasses.replace(where, is_forced=force)
     configuration = configuration_of(where.store.state_dir)
     addresses = dict(where.store.members().addresses)

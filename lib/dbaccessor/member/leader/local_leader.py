@@ -32,6 +32,7 @@ class Leading:
     conf: ControllerConf
     members: tuple[Member, ...]
     alive: frozenset[int]
+    cluster_uuid: str
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -56,7 +57,7 @@ class LocalLeader:
         conf = self.roster.conf
         if self.departure.stopping or view.identity is None or conf is None or not view.leading:
             return None
-        return Leading(view.identity.dqlite_id, conf, view.members, view.alive)
+        return Leading(view.identity.dqlite_id, conf, view.members, view.alive, view.identity.cluster_uuid)
 
     def survey(self) -> Survey | None:
         if (leading := self.leading()) is None:

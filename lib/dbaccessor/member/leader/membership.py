@@ -113,7 +113,7 @@ class Membership:
                 await self.gate.remove(old.dqlite_id)
                 log.info("removed %s, which is replaced by %s", old.name, request.name)
         generation = max(leading.conf.generation, request.generation)
-        await node_rows.record_joining(self.database, request, generation)
+        await node_rows.record_joining(self.database, request, generation, leading.cluster_uuid)
         if request.controller_id not in leading.conf.db_bind_addresses:
             self.roster.remember_unlisted(request.controller_id, request.address, generation)
         try:

@@ -20,6 +20,7 @@ from dbaccessor.modes import Mode
 from dbaccessor.state.identity import node_name
 from dbaccessor.state.store import Store
 from injection.stepwise import enumerate_steps
+from message_facts import has_facts
 from system.typed_commands import block
 
 
@@ -314,3 +315,34 @@ def test_dry_run_from_aside_lists_the_live_data_and_the_serving_members(cluster)
     cluster.terminate(0)
     assert hactl(*words, "--force", "--apply").returncode == 0
     assert old_storage.is_recovered(old)
+
+
+@pytest.mark.parametrize("source", ["", pytest.param("dqlite", marks=pytest.mark.long)])
+def test_an_old_machines_data_replaces_a_new_cluster_with_the_option_that_the_refusal_names(
+    tmp_path: Path, source: str
+):
+    with Cluster(tmp_path / "old", block=78) as old, Cluster(tmp_path / "new") as new:
+        old.form(2)
+        insert(old, range(2), range(5))
+        old.kill(0, 1)
+        new.settings = {"cluster-uuid": "another"}
+        new.form(1)
+        new.terminate(0)
+        words = ("recover", old.state_dir(0) / source, "--into", new.state_dir(0), "--apply")
+        before = state(old.state_dir(0) / "dqlite")
+
+        if not source:
+            refusal = hactl(*words)
+            assert refusal.returncode == 1
+            assert has_facts(refusal.stderr, "cluster loopback", "cluster another", "--force")
+        recovery = hactl(*words, "--force")
+
+        assert recovery.returncode == 0, recovery.stderr
+        assert state(old.state_dir(0) / "dqlite") == before
+        new.start(0)
+        new.wait(lambda: new.serving(0), "it serves")
+        assert rows(new, [0]) == list(range(5))
+        section = new.status(0)["cluster"]
+        assert (section["uuid"], section["epoch"]["number"], section["dropped"]) == ("another", 2, [])
+        query = {"sql": "SELECT controller_id FROM controller_node"}
+        assert new.request(0, "POST", "/sql", document=query)[1]["rows"] == [["0"]]

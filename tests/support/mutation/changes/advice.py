@@ -16,6 +16,13 @@ CHANGES = (
         "tests/unit/controller/hactl/test_without_controllerd.py::test_subcommand_on_a_blocked_unit_points_to_juju_status",
     ),
     Change(
+        "a recovery replaces the data with another cluster's without --force",
+        "dbaccessor.backup.recover.force_new_cluster:is_foreign",
+        "lambda *_: False",
+        "tests/functional/dbaccessor/backup/test_recover.py"
+        "::test_an_old_machines_data_replaces_a_new_cluster_with_the_option_that_the_refusal_names",
+    ),
+    Change(
         "a new member refuses the data of a leader whose unit was removed",
         "dbaccessor.member.proxy.admission:node_name",
         "lambda *_: 'nobody'",

@@ -14,7 +14,7 @@ def rows(monkeypatch: pytest.MonkeyPatch) -> set[str]:
     """Return the names of the nodes that have a row. A joining node's row is written before the node is added."""
     names: set[str] = set()
 
-    async def record(_: object, request: MembershipRequest, generation: int) -> None:
+    async def record(_: object, request: MembershipRequest, generation: int, _cluster_uuid: str) -> None:
         assert generation == 5
         names.add(request.name)
 
