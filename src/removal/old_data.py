@@ -10,17 +10,20 @@ from __future__ import annotations
 import dataclasses
 import logging
 import time
+from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 import ops
 
+import hactl_process
 import hook_facts
 import paths
 import storage
 import workload
 from control_socket import Status
 from controller.unit import old_storage
+from controller.unit.failure import Failure
 from db_cluster import UnitBag
 from dbaccessor.state.identity import Members
 from dbaccessor.support import files, natural_order
@@ -29,6 +32,8 @@ from hook_facts import Facts
 logger = logging.getLogger(__name__)
 
 _ASIDE = "aside"
+_VERDICT = "unused"
+_MAX_INSPECTED_BYTES = 128 << 20  # A hook must not wait for hactl to read a large database.
 _STORAGES = "storages.json"
 _NOT_MOVED = (_ASIDE, _STORAGES, "lost+found")
 
@@ -123,13 +128,37 @@ def _recovery_from_aside() -> str:
 
 
 def note(node: Status | None) -> str | None:
-    """Return a note for the unit status while data that controllerd put aside from a previous epoch still exists."""
-    epoch = node.cluster.epoch if node is not None and node.cluster is not None else None
+    """Return a note for the unit status while data from a previous epoch is in aside/, unless nobody had used it."""
+    if node is None or node.cluster is None:
+        return None
     folder = paths.STATE_DIR / _ASIDE
-    has_old_epoch = any(
-        hook_facts.identity(directory).epoch not in (None, epoch) for directory in folder.glob("dqlite-*")
+    may_have_writes = any(
+        hook_facts.identity(directory).epoch not in (None, node.cluster.epoch) and not _is_unused(directory)
+        for directory in folder.glob("dqlite-*")
     )
-    return f"check {folder} for lost writes, then move it" if has_old_epoch else None
+    return f"check {folder} for lost writes, then move it" if may_have_writes else None
+
+
+def _is_unused(directory: Path) -> bool:
+    """Return whether this is the data of a cluster that nobody has used. hactl reads each small directory once."""
+    verdict = directory / _VERDICT
+    try:
+        if not verdict.exists():
+            is_small = sum(file.stat().st_size for file in directory.iterdir()) <= _MAX_INSPECTED_BYTES
+            files.replace(verdict, b"true" if is_small and _ask_hactl(directory) else b"false")
+        return verdict.read_bytes() == b"true"
+    except OSError as error:
+        logger.warning("cannot inspect %s: %s", directory, error)
+        return False
+
+
+def _ask_hactl(directory: Path) -> bool:
+    dry_run = ["recover", "--force", f"--use={directory}", f"--into={paths.STATE_DIR}"]
+    try:
+        return bool(hactl_process.run(dry_run, [str(directory)], logger.info)["directories"][0]["unused"])
+    except Failure as error:
+        logger.info("cannot inspect %s: %s", directory, error)
+        return False
 
 
 def _read_json(name: str, kind: type[_T]) -> _T:

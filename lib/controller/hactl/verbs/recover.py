@@ -61,6 +61,7 @@ def recover(
       hactl recover $dir/aside/dqlite-… --into $dir --apply
     """
     # Import here, so that other subcommands start without loading the C library.
+    from controller.hactl import unused_data
     from dbaccessor.backup.recover import force_new_cluster
     from dbaccessor.cli import recovery
 
@@ -74,7 +75,10 @@ def recover(
     except OSError as error:
         raise Failure(f"nothing was changed: {error}") from error
     if format is Format.JSON:
-        output.print_json(recovery.document(result))
+        document = recovery.document(result)
+        for entry, candidate in zip(document["directories"], result.plan.candidates, strict=True):
+            entry["unused"] = not apply and not candidate.log.damage and unused_data.is_unused(candidate.data_dir)
+        output.print_json(document)
     else:
         output.show(recovery.lines(result, unit_service.next_step, backup.UNKNOWN_INSTANCES))
     if result.plan.refusal:

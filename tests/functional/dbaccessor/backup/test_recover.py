@@ -346,3 +346,18 @@ def test_an_old_machines_data_replaces_a_new_cluster_with_the_option_that_the_re
         assert (section["uuid"], section["epoch"]["number"], section["dropped"]) == ("another", 2, [])
         query = {"sql": "SELECT controller_id FROM controller_node"}
         assert new.request(0, "POST", "/sql", document=query)[1]["rows"] == [["0"]]
+
+
+def test_dry_run_tells_a_cluster_that_nobody_has_used_from_one_with_a_row(cluster):
+    def is_unused() -> bool:
+        copy = cluster.snapshot(0)
+        (entry,) = json_output(hactl("recover", copy, "--force", "--format", "json"))["directories"]
+        return entry["unused"]
+
+    cluster.form(1)
+    cluster.wait(lambda: cluster.status(0)["workers"]["ready"], "the workers have created their tables")
+    assert is_unused()
+
+    for sql in ("CREATE TABLE mine (n)", "INSERT INTO mine VALUES (1)"):
+        assert hactl("--state-dir", cluster.state_dir(0), "sql", "--write", "--yes", sql).returncode == 0
+    assert not is_unused()
