@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -163,3 +164,46 @@ def test_survivor_names_the_stuck_replacement_and_continues_after_its_removal(cl
 
     client.call("remove-unit", units=[UNITS[2]], force=True)
     client.wait(lambda _: operator.message(UNITS[0]).startswith("active: leader, 1/1"), 120, "it continues alone")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_documented_commands_recover_an_old_machines_data_after_a_total_loss(client: Client, tmp_path: Path):
+    operator = Operator(client, tmp_path)
+    terminal = operator.terminal
+    terminal.add_ssh_key()
+    client.call("deploy", path=str(charm_run.ROOT), name=APP)
+    client.wait(lambda status: charm_run.has_voters(status, 1), 120, "one voter")
+    operator.hactl(UNITS[0], "sql", "--write", "--yes", "CREATE TABLE story AS SELECT 1 AS n")
+    archive, *upload = commands("recover", "After losing every unit", 1)
+    operator.run(UNITS[0], "stop-service")
+    terminal.type_on(UNITS[0], f"cd /home/ubuntu && {archive} && chown ubuntu: old.tar")
+    terminal.type(f"juju scp {UNITS[0]}:/home/ubuntu/old.tar .")
+    client.call("remove-unit", units=[UNITS[0]], force=True, no_wait=True)
+    client.wait(lambda status: not status["applications"][APP].get("units"), 60, "no unit")
+    client.call("add-unit", app=APP, units=2)
+    new_units = UNITS[1:]
+
+    def have_two_voters(epoch: int) -> bool:
+        outputs = (client.exec(unit, ["hactl", "status", "--format", "json"]).stdout for unit in new_units)
+        clusters = [json.loads(output)["cluster"] if output else None for output in outputs]
+        return all(
+            cluster and cluster["epoch"]["number"] == epoch and [m["role"] for m in cluster["members"]] == ["voter"] * 2
+            for cluster in clusters
+        )
+
+    client.wait(lambda status: "data lost" in str(status), 120, "a new cluster")
+    client.wait_settled(180)
+    client.wait(lambda _: have_two_voters(epoch=1), 120, "two voters")
+
+    *upload, dry_run = (line.replace(f"{APP}/3", UNITS[1]) for line in upload)
+    terminal.type(*upload)
+    assert "force=true" in operator.run(UNITS[1], "recover-cluster", **{"from": "/root/old"})["careful"]
+    terminal.type(dry_run, f"{dry_run} apply={UNITS[1]}")
+
+    client.wait(lambda _: have_two_voters(epoch=2), 120, "the other unit has rejoined")
+    for unit in new_units:
+        assert operator.has(unit, 1)
+        client.call("update-status", unit=unit)
+    client.wait(lambda status: charm_run.has_voters(status, 2) and "lost" not in str(status), 120, "no loss is shown")
+    assert "dropped" not in str(client.status())
