@@ -20,8 +20,13 @@ def with_parameters(text: str) -> str:
     return _OPTION.sub(r"\1=true", text).replace("with --use", "with force=true, as the only directory in `from`")
 
 
-def run(words: Sequence[str], files: Sequence[str], log: Callable[[str], None]) -> dict[str, Any]:
-    """Run hactl and return its JSON output. Raises Failure. The entries of `files` are never parsed as options."""
+def run(
+    words: Sequence[str], files: Sequence[str], log: Callable[[str], None], *, check: bool = True
+) -> dict[str, Any]:
+    """Run hactl and return its JSON output. Raises Failure. The entries of `files` are never parsed as options.
+
+    Without `check`, the output is returned even if it describes a refusal.
+    """
     command = [str(paths.HACTL), *words, "--format", "json", "--", *files]
     process = subprocess.run(command, capture_output=True, text=True, check=False)
     messages = [line.removeprefix("hactl: ") for line in process.stderr.splitlines() if line.strip()]
@@ -29,7 +34,7 @@ def run(words: Sequence[str], files: Sequence[str], log: Callable[[str], None]) 
         document = msgspec.json.decode(process.stdout, type=dict[str, Any]) if process.stdout else {}
     except msgspec.DecodeError as error:
         raise Failure(f"cannot parse hactl's output: {error}") from error
-    if process.returncode:
+    if process.returncode and (check or not document):
         reason = document.get("refusal") or " ".join(messages) or f"hactl exited with status {process.returncode}"
         raise Failure(with_parameters(reason))
     for message in messages:

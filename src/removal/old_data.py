@@ -153,12 +153,13 @@ def _is_unused(directory: Path) -> bool:
 
 
 def _ask_hactl(directory: Path) -> bool:
-    dry_run = ["recover", "--force", f"--use={directory}", f"--into={paths.STATE_DIR}"]
+    dry_run = ["recover", "--force", f"--into={paths.STATE_DIR}"]
     try:
-        return bool(hactl_process.run(dry_run, [str(directory)], logger.info)["directories"][0]["unused"])
+        (report,) = hactl_process.run(dry_run, [str(directory)], logger.info, check=False)["directories"]
     except Failure as error:
         logger.info("cannot inspect %s: %s", directory, error)
         return False
+    return bool(report["unused"])
 
 
 def _read_json(name: str, kind: type[_T]) -> _T:

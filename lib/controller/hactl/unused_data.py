@@ -36,7 +36,7 @@ def is_unused(data_dir: Path) -> bool:
             return False
         with archive.scratch_folder() as folder:
             files = log_content.write_newest(data_dir, Path(folder))
-            return 0 < len(files) <= _DATABASES and not any(map(_has_user_rows, files.values()))
+            return len(files) <= _DATABASES and not any(map(_has_user_rows, files.values()))
     except (OSError, ValueError, sqlite3.Error, errors.DbAccessorError):
         return False
 

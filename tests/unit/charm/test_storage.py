@@ -11,6 +11,7 @@ import pytest
 from ops import testing
 
 import controller_conf
+import hactl_process
 import paths
 from controller.unit import old_storage
 from db_cluster import AppBag, UnitBag, assigned_id
@@ -290,6 +291,22 @@ def test_status_notes_set_aside_data_only_of_an_ended_epoch(machine: Machine, ta
 
     assert isinstance(out.unit_status, ops.ActiveStatus)
     assert has_facts(out.unit_status.message, "aside", "writes") == is_shown
+
+
+@pytest.mark.parametrize("is_unused", [False, True])
+def test_status_notes_no_lost_writes_in_the_data_of_an_unused_cluster(machine: Machine, is_unused: bool, monkeypatch):
+    old = machine.state_dir / "aside" / "dqlite-20260101T000000Z-superseded"
+    old.mkdir(parents=True)
+    (old / "identity.json").write_text(json.dumps({"cluster-uuid": "u-1", "epoch": {"number": 1, "tag": "00"}}))
+    reports = [{"directories": [{"unused": is_unused}]}]  # A second call would fail.
+    monkeypatch.setattr(hactl_process, "run", lambda *_, **__: reports.pop())
+    machine.controllerd.serve()
+
+    with machine.controllerd:
+        out = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
+        out = machine.run(machine.context.on.update_status(), out)
+
+    assert has_facts(out.unit_status.message, "aside", "writes") != is_unused
 
 
 def test_a_new_application_stops_waiting_for_former_members_once_its_node_serves(new: Machine):
