@@ -207,3 +207,23 @@ def test_documented_commands_recover_an_old_machines_data_after_a_total_loss(cli
         client.call("update-status", unit=unit)
     client.wait(lambda status: charm_run.has_voters(status, 2) and "lost" not in str(status), 120, "no loss is shown")
     assert "dropped" not in str(client.status())
+
+
+@pytest.mark.long
+@pytest.mark.timeout(280)
+def test_recover_cluster_goes_back_to_superseded_data_in_the_way_that_its_refusal_names(
+    three_units: Client, operator: Operator
+):
+    operator.run(UNITS[0], "recover-cluster", force="true", apply=UNITS[0])
+    three_units.wait(lambda _: "aside" in operator.message(UNITS[1]), 120, "another unit reports its old data")
+    operator.wait_for_three_voters()
+    operator.write(UNITS[0], 2)
+    oldest, *_ = three_units.exec(UNITS[1], ["sh", "-c", "ls -d /var/lib/ha-controller/aside/*"]).stdout.split()
+    params = {"from": oldest}
+
+    refusal = three_units.call("run", unit=UNITS[1], action="recover-cluster", params=params, wait_seconds=25)
+    assert "force=true" in refusal[UNITS[1]]["message"]
+    operator.run(UNITS[1], "recover-cluster", force="true", apply=UNITS[1], **params)
+
+    three_units.wait(lambda _: operator.has(UNITS[1], 1), 60, "the old data is served")
+    operator.wait_for_three_voters()

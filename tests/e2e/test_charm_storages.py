@@ -39,6 +39,15 @@ def stop_one(client: Client, newest: int) -> list[set[int]]:
     return [set(pair) for pair in itertools.combinations(range(3), 2)]
 
 
+def run(client: Client, advice: str) -> dict[str, str]:
+    """Run the last `juju run` command in the advice, and return the action's results."""
+    target, action, *words = advice.rpartition("juju run ")[2].split()
+    params = dict(word.split("=") for word in words)
+    done = client.call("run", unit=target, action=action, params=params, wait_seconds=90, deadline_seconds=100)
+    assert done[target]["status"] == "completed", done
+    return done[target]["results"]
+
+
 def has_members(status, count: int) -> bool:
     messages = [unit["workload-status"].get("message", "") for unit in status["applications"][APP]["units"].values()]
     return len(messages) == count and all(f"{count}/{count} nodes" in message for message in messages)
@@ -86,13 +95,6 @@ def test_the_command_in_the_status_recovers_another_clusters_volume(client: Clie
     def message(status) -> str:
         return status["applications"][APP]["units"][unit]["workload-status"].get("message", "")
 
-    def run(command: str) -> dict[str, str]:
-        target, action, *words = command.partition("juju run ")[2].split()
-        params = dict(word.split("=") for word in words)
-        done = client.call("run", unit=target, action=action, params=params, wait_seconds=90, deadline_seconds=100)
-        assert done[target]["status"] == "completed", done
-        return done[target]["results"]
-
     client.call("deploy", path=str(ROOT), name=APP, units=1, storage={"data": "lxd,1G"})
     client.wait(lambda status: charm_run.has_voters(status, 1), 120, "one voter")
     write(client, 0, "first")
@@ -103,9 +105,9 @@ def test_the_command_in_the_status_recovers_another_clusters_volume(client: Clie
     client.call("add-unit", app=APP, attach_storage=["data/0"])
     advice = message(client.wait(lambda status: "may contain writes" in message(status), 120, "the advice"))
 
-    dry_run = run(advice)
+    dry_run = run(client, advice)
     assert has_facts(dry_run["lost"], "/var/lib/ha-controller:", f"{APP}/1:")
-    run(dry_run["next"])
+    run(client, dry_run["next"])
 
     client.wait(lambda status: has_members(status, 2), 120, "two members")
     for number in (1, 2):
@@ -113,3 +115,28 @@ def test_the_command_in_the_status_recovers_another_clusters_volume(client: Clie
         assert (
             client.exec(f"{APP}/{number}", ["hactl", "sql", "SELECT * FROM kept_first"]).stdout.split()[-1] == "first"
         )
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("force", [False, True], ids=["it had left", "it was lost"])
+def test_the_command_in_the_status_continues_with_an_outdated_volume(client: Client, force: bool):
+    client.call("deploy", path=str(ROOT), name=APP, units=2, storage={"data": "lxd,1G"})
+    client.wait(lambda status: charm_run.has_voters(status, 2), 120, "two voters")
+    client.wait_settled(120)
+    write(client, 0, "first")
+    client.call("remove-unit", units=[f"{APP}/1"], force=force, no_wait=force)
+    client.wait(lambda status: charm_run.has_voters(status, 1), 120, "one voter")
+    client.call("remove-application", app=APP)
+    client.wait(lambda status: APP not in status["applications"], 200, "the end of the application")
+    client.call("deploy", path=str(ROOT), name=NEW, attach_storage=["data/1"], deadline_seconds=60)
+
+    def workload() -> dict[str, str]:
+        return client.units(NEW)[f"{NEW}/0"]["workload-status"]
+
+    client.wait(lambda _: "if that storage is lost" in workload().get("message", ""), 120, "the advice")
+    if command := run(client, workload()["message"]).get("next"):
+        run(client, command)
+
+    client.wait(lambda _: workload()["current"] == "active", 120, "an active unit")
+    assert client.exec(f"{NEW}/0", ["hactl", "sql", "SELECT * FROM kept_first"]).stdout.split()[-1] == "first"
