@@ -10,17 +10,20 @@ from __future__ import annotations
 import dataclasses
 import logging
 import time
+from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 import ops
 
+import hactl_process
 import hook_facts
 import paths
 import storage
 import workload
 from control_socket import Status
 from controller.unit import old_storage
+from controller.unit.failure import Failure
 from db_cluster import UnitBag
 from dbaccessor.state.identity import Members
 from dbaccessor.support import files, natural_order
@@ -29,7 +32,8 @@ from hook_facts import Facts
 logger = logging.getLogger(__name__)
 
 _ASIDE = "aside"
-_DATA = "dqlite"
+_VERDICT = "unused"
+_MAX_INSPECTED_BYTES = 128 << 20  # A hook must not wait for hactl to read a large database.
 _STORAGES = "storages.json"
 _NOT_MOVED = (_ASIDE, _STORAGES, "lost+found")
 
@@ -93,12 +97,9 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
             is_covered = identity.has_left or identity.epoch == cluster.epoch
             is_settled = (identity.cluster_uuid == cluster.uuid and is_covered) or old_storage.is_recovered(folder)
             if identity.cluster_uuid and not is_settled:
-                # Recovery rejects a directory with another cluster's identity. The data subdirectory has no identity,
-                # so it gets this cluster's.
-                source = folder if identity.cluster_uuid == cluster.uuid else folder / _DATA
                 return ops.BlockedStatus(
                     f"{folder} may contain writes that the cluster lacks: move it elsewhere, or preview what reverting"
-                    f" to it would discard: juju run {facts.unit} recover-cluster force=true from={source}"
+                    f" to it would discard: juju run {facts.unit} recover-cluster force=true from={folder}"
                 )
         return None
     storage_names = _read_json(_STORAGES, dict[str, str])
@@ -113,20 +114,52 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
     if not needed_storages or (is_member and (cluster is None or cluster.health != "no-quorum")):
         return None
     attach = f"juju add-unit {facts.unit.rpartition('/')[0]} --attach-storage {' or '.join(needed_storages)}"
-    override = f"juju run {facts.unit} rebuild-cluster force=true" if is_member else f"hactl recover, from {_ASIDE}/"
+    override = f"juju run {facts.unit} {'rebuild-cluster force=true' if is_member else _recovery_from_aside()}"
     return ops.BlockedStatus(
         f"this unit's storage {'may be' if is_member else 'is'} outdated: {attach}; if that storage is lost: {override}"
     )
 
 
-def note(node: Status | None) -> str | None:
-    """Return a note for the unit status while data that controllerd put aside from a previous epoch still exists."""
-    epoch = node.cluster.epoch if node is not None and node.cluster is not None else None
+def _recovery_from_aside() -> str:
+    """Return the action that previews a recovery from the data that was put aside most recently."""
     folder = paths.STATE_DIR / _ASIDE
-    has_old_epoch = any(
-        hook_facts.identity(directory).epoch not in (None, epoch) for directory in folder.glob("dqlite-*")
+    newest = max(folder.glob("*-*"), key=lambda directory: directory.name.partition("-")[2], default=folder / "DIR")
+    return f"recover-cluster force=true from={newest}"
+
+
+def note(node: Status | None) -> str | None:
+    """Return a note for the unit status while data from a previous epoch is in aside/, unless nobody had used it."""
+    if node is None or node.cluster is None:
+        return None
+    folder = paths.STATE_DIR / _ASIDE
+    may_have_writes = any(
+        hook_facts.identity(directory).epoch not in (None, node.cluster.epoch) and not _is_unused(directory)
+        for directory in folder.glob("dqlite-*")
     )
-    return f"check {folder} for lost writes, then move it" if has_old_epoch else None
+    return f"check {folder} for lost writes, then move it" if may_have_writes else None
+
+
+def _is_unused(directory: Path) -> bool:
+    """Return whether this is the data of a cluster that nobody has used. hactl reads each small directory once."""
+    verdict = directory / _VERDICT
+    try:
+        if not verdict.exists():
+            is_small = sum(file.stat().st_size for file in directory.iterdir()) <= _MAX_INSPECTED_BYTES
+            files.replace(verdict, b"true" if is_small and _ask_hactl(directory) else b"false")
+        return verdict.read_bytes() == b"true"
+    except OSError as error:
+        logger.warning("cannot inspect %s: %s", directory, error)
+        return False
+
+
+def _ask_hactl(directory: Path) -> bool:
+    dry_run = ["recover", "--force", f"--into={paths.STATE_DIR}"]
+    try:
+        (report,) = hactl_process.run(dry_run, [str(directory)], logger.info, check=False)["directories"]
+    except Failure as error:
+        logger.info("cannot inspect %s: %s", directory, error)
+        return False
+    return bool(report["unused"])
 
 
 def _read_json(name: str, kind: type[_T]) -> _T:
