@@ -206,6 +206,8 @@ def _target_same_cluster(into: Path, source: Identity, force: bool) -> Target:
     try:
         target = force_new_cluster.target(into, source)
     except CannotRecover as error:
+        if error.__cause__ is not None:  # The directory itself is unusable, even for a new cluster.
+            raise
         raise CannotRecover(f"{error}; or add --new-cluster to create a separate cluster from this backup") from error
     stored = target.store.identity()
     if stored is None or stored.cluster_uuid != target.cluster_uuid:

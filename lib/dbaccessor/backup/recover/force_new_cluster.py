@@ -82,7 +82,8 @@ def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = No
         # Read these files only to fail early: the recovery needs some of them after its point of no return.
         store.members()
         store.journal()
-    except NewerFile as error:
+        store.require_replaceable_data()
+    except (NewerFile, errors.Refused) as error:
         raise CannotRecover(str(error)) from error
     configured_uuid = configuration.cluster_uuid if configuration is not None else ""
     target_uuid = cluster_uuid or (chosen.cluster_uuid if chosen is not None else "") or configured_uuid

@@ -36,6 +36,14 @@ def test_next_epoch_is_one_higher_if_no_later_is_known(tmp_path: Path):
     assert next_number(tmp_path) == 2
 
 
+def test_linked_data_directory_is_refused_while_planning(tmp_path: Path):
+    (tmp_path / "large-disk").mkdir()
+    (tmp_path / "dqlite").symlink_to(tmp_path / "large-disk")
+
+    with pytest.raises(force_new_cluster.CannotRecover, match="symbolic link"):
+        force_new_cluster.target(tmp_path, ME)
+
+
 def test_next_epoch_exceeds_db_epoch_of_the_configuration(tmp_path: Path):
     write_conf(tmp_path, **{"db-epoch": 5})
 
