@@ -133,9 +133,9 @@ list-backups:
 restore-backup:
   description: |
     Replace all of the cluster's data with a backup. Without `apply`, the action only reports what it would do and what
-    would be lost. Databases that are not in the backup are removed, and listed in the `removed` result. Their
-    applications then wait, their jobs are paused, and their models forget their machines. Run this action on one unit;
-    the others rejoin automatically. Each unit keeps its old data under aside/.
+    would be lost. Databases that are not in the backup are removed, and listed in the `removed` result. Access that was
+    revoked since the backup stays revoked, and the `logins` result lists the users who can log in. Run this action on one
+    unit; the others rejoin automatically. Each unit keeps its old data under aside/.
   params:
     file:
       type: string
@@ -151,6 +151,12 @@ restore-backup:
       type: boolean
       default: false
       description: Restore the backup even if it came from another cluster, such as one that no longer exists.
+    partial:
+      type: boolean
+      default: false
+      description: |
+        Restore a backup of only some databases. The applications of all others then wait, their jobs are paused, and
+        their models forget their machines.
   required: [file]
   additionalProperties: false
 list-databases:

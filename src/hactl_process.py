@@ -12,7 +12,7 @@ import msgspec
 import paths
 from controller.unit.failure import Failure
 
-_OPTION = re.compile(r"--(force|salvage|new-cluster)\b")
+_OPTION = re.compile(r"--(force|salvage|new-cluster|partial)\b")
 
 
 def with_parameters(text: str) -> str:

@@ -175,8 +175,8 @@ class UnitActions(ops.Object):
 
         def work(apply: bool) -> dict[str, str]:
             file = archives.fetch(params.file)
-            new_cluster = params.new_cluster
-            return data_repair.restore(self._unit, file, new_cluster=new_cluster, apply=apply, log=event.log)
+            switches = {"new_cluster": params.new_cluster, "partial": params.partial, "apply": apply}
+            return data_repair.restore(self._unit, file, **switches, log=event.log)
 
         self._repair(event, params.apply, work)
 

@@ -23,16 +23,19 @@ def is_confirmed(unit: str, apply: str) -> bool:
     return bool(apply)
 
 
-def restore(unit: str, file: str, *, new_cluster: bool, apply: bool, log: Callable[[str], None]) -> dict[str, str]:
+def restore(
+    unit: str, file: str, *, new_cluster: bool, partial: bool, apply: bool, log: Callable[[str], None]
+) -> dict[str, str]:
     """Replace the cluster's data with a backup, or do a dry run if `apply` is false. `log` gets hactl's messages."""
     if not Path(file).is_file():
         raise Failure(f"{unit} has no file {file}: copy it to the unit with `juju scp`")
-    arguments = ["restore", "--put-aside", "--force", *(["--new-cluster"] if new_cluster else [])]
+    switches = {"new-cluster": new_cluster, "partial": partial}
+    arguments = ["restore", "--put-aside", "--force", *(f"--{flag}" for flag, enabled in switches.items() if enabled)]
     if apply:
         report = hactl_process.run(arguments, [file], log)
         count = len(report["rows"])
         summary = f"{file} was restored: {count} databases, {sum(report['rows'].values())} rows"
-        return {"done": summary, **_removal_warning(report), **_next_steps(unit)}
+        return {"done": summary, **_restore_notes(report), **_next_steps(unit)}
     plan = hactl_process.run([*arguments, "--dry-run"], [file], log)
     archive = plan["archive"]
     workers = ", ".join(plan.get("workers", ()))
@@ -41,8 +44,8 @@ def restore(unit: str, file: str, *, new_cluster: bool, apply: bool, log: Callab
         **({"careful": warning} if workers else {}),
         "would-do": f"replace the data of all units with {len(archive['databases'])} databases from {file}",
         "lost": plan["lost"],
-        **_removal_warning(plan),
-        "next": _format_apply_command(unit, "restore-backup", {"new-cluster": new_cluster, "file": file}),
+        **_restore_notes(plan),
+        "next": _format_apply_command(unit, "restore-backup", {**switches, "file": file}),
     }
 
 
@@ -86,8 +89,9 @@ def recover(
     return {key: text for key, text in (results | steps).items() if text}
 
 
-def _removal_warning(report: Mapping[str, str]) -> dict[str, str]:
-    return {"removed": warning} if (warning := report.get("removal-warning")) else {}
+def _restore_notes(report: Mapping[str, str]) -> dict[str, str]:
+    notes = {"removed": report.get("removal-warning"), "logins": report.get("logins")}
+    return {key: text for key, text in notes.items() if text}
 
 
 def _next_steps(unit: str) -> dict[str, str]:
@@ -99,9 +103,6 @@ def _next_steps(unit: str) -> dict[str, str]:
 
 
 def _format_apply_command(unit: str, action: str, params: Mapping[str, object]) -> str:
-    """Return the `juju run` command that applies this dry run.
-
-    Paths, which can be long, come last, because Juju wraps its output at the first space after 80 columns.
-    """
+    """Return the `juju run` command that applies this dry run."""
     arguments = [f"{key}={'true' if value is True else value}" for key, value in params.items() if value]
     return shlex.join(["juju", "run", unit, action, f"apply={unit}", *arguments])

@@ -37,6 +37,7 @@ class RestoreBackup:
     file: str
     apply: str = ""
     new_cluster: bool = False
+    partial: bool = False
 
 
 @dataclass(frozen=True)

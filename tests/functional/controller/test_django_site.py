@@ -35,6 +35,9 @@ def related(root, count, block):
         grant = grants.Grant(DATABASE, credential.authority, max_mib=16, max_connections=64)
         for n in range(count):
             put(cluster.state_dir(n) / "tls" / grants.FILE_NAME, grants.render([grant]))
+        (record,) = cluster.request(0, "GET", "/databases/records", 30)[1]["records"]
+        listed = {"credentials": [{"digest": grants.digest(DATABASE, credential.authority), "record": record}]}
+        assert cluster.request(0, "POST", "/databases/credentials", 30, listed)[0] == 200
         (root / "site").mkdir()
         put(root / "site" / "ca.pem", "".join([*cluster.authority.trusted, credential.authority]).encode())
         put(root / "site" / "cert.pem", credential.certificate.encode())

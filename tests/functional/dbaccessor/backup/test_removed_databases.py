@@ -23,7 +23,7 @@ def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, cap
         models = sorted(set(listed) - {"controller", "leases"})
         assert models and f"are not kept by a restore: {', '.join(models)}" in made.stdout
 
-        restore = ("--state-dir", here, "restore", backup, "--put-aside", "--format", "json")
+        restore = ("--state-dir", here, "restore", backup, "--put-aside", "--partial", "--format", "json")
         assert json_output(hactl(*restore, "--dry-run"))["removed"] == models
         assert json_output(hactl(*restore))["removed"] == models
 
@@ -100,7 +100,7 @@ def test_applications_and_jobs_wait_after_a_restore_that_lacks_their_databases(t
         assert hactl("--state-dir", here, "backup", backup, *saved).returncode == 0
         cluster.terminate(0)
 
-        restore = ("--state-dir", here, "restore", backup, "--put-aside", "--format", "json")
+        restore = ("--state-dir", here, "restore", backup, "--put-aside", "--partial", "--format", "json")
         for words in (("--dry-run",), ()):
             warning = json_output(hactl(*restore, *words))["removal-warning"]
             assert has_facts(

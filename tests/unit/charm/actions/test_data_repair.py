@@ -104,6 +104,19 @@ def test_restore_names_the_databases_that_it_removes(machine: Machine, hactl: Ha
     assert results["removed"] == "app-blog is removed"
 
 
+def test_restore_passes_partial_on_and_names_the_users_who_can_log_in(machine: Machine, hactl: Hactl, tmp_path: Path):
+    (file := tmp_path / "ha.tar").touch()
+    hactl.answers({}, remark="hactl: add --partial\n", code=1)
+    with pytest.raises(testing.ActionFailed, match="add partial=true"):
+        run(machine, "restore-backup", file=str(file))
+    hactl.answers({"archive": ARCHIVE, "lost": "", "logins": "ann can log in"})
+
+    results = run(machine, "restore-backup", file=str(file), partial=True)
+
+    assert " --partial " in hactl.calls[-1]
+    assert (results["logins"], " partial=true " in results["next"]) == ("ann can log in", True)
+
+
 @pytest.mark.parametrize("action", ["restore-backup", "recover-cluster"])
 @pytest.mark.parametrize("apply", ["true", "control/1"])
 def test_apply_must_name_the_unit_that_runs_the_action(machine: Machine, hactl: Hactl, action: str, apply: str):
