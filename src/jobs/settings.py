@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator, Mapping
 
 import yaml
 
-from dbaccessor.support.text import reader, yaml_text
+from dbaccessor.support.text import yaml_text
 
 OPTION = "job-settings"
-_REPLACEMENT_CHARACTER = "\N{REPLACEMENT CHARACTER}"
 _FORMAT_HINT = "use the form {JOB: {KEY: VALUE}}"
 
 
@@ -56,17 +54,13 @@ def _parse_scalar(node: yaml.Node, description: str) -> str:
 
 
 def secret_text(key: str, value: str) -> str:
-    """Decode a Juju secret value the way hactl would read the file it came from. Raises Invalid.
-
-    Juju replaces every byte that is not valid UTF-8, such as the two-byte BOM of a UTF-16 file from PowerShell.
-    """
-    if "\0" not in value and _REPLACEMENT_CHARACTER not in value:
-        return value
-    with contextlib.suppress(UnicodeError, reader.Unreadable):
-        text = reader.decode(value.removeprefix(2 * _REPLACEMENT_CHARACTER).encode("ascii"), key)
-        if "\0" in value and text.isascii():
-            return text
-    raise Invalid(f"option job-secrets: {key} is not valid UTF-8; save its file as UTF-8 and run juju update-secret")
+    """Return a Juju secret value. Raises Invalid if the file it came from was not UTF-8."""
+    # Juju replaces every byte that is not valid UTF-8, and UTF-16 contains NULs.
+    if "\0" in value or "\N{REPLACEMENT CHARACTER}" in value:
+        raise Invalid(
+            f"option job-secrets: {key} is not valid UTF-8; save its file as UTF-8 and run juju update-secret"
+        )
+    return value
 
 
 def proxy(environment: Mapping[str, str]) -> dict[str, str]:

@@ -9,7 +9,8 @@ from typing import Final
 from dbaccessor.sql.tokens import StatementEnd
 from dbaccessor.support.text.reader import Unreadable
 
-_TOKEN: Final = re.compile(r"--.*|/\*|[\w$]+|\S", re.DOTALL)
+# SQLite treats a byte order mark between tokens as whitespace.
+_TOKEN: Final = re.compile(r"--.*|/\*|[\w$]+|[^\s\ufeff]", re.DOTALL)
 _CLOSING: Final = {"/*": "*/", "'": "'", '"': '"', "`": "`", "[": "]"}
 
 
@@ -48,9 +49,9 @@ class Splitter:
     def feed(self, line: str) -> Iterator[str]:
         """Yield each statement that this line completes. A dot-command is a line that begins with a dot."""
         self._line += 1
-        if not self._end.is_pending and not self._closing and line.lstrip().startswith("."):
+        if not self._end.is_pending and not self._closing and line.lstrip("\ufeff").lstrip().startswith("."):
             self.first_line = self._line
-            yield line.strip()
+            yield line.lstrip("\ufeff").strip()
             return
         start = 0
         for token in self._tokens(line):

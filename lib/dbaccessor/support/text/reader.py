@@ -1,11 +1,10 @@
-"""Decodes files and streams: UTF-8 or UTF-16, with or without a byte order mark, with any line ending.
+"""Reads files and streams as UTF-8, with or without a byte order mark, with any line ending.
 
 Errors name the file and the line. They never quote the line, because it may hold a secret.
 """
 
 from __future__ import annotations
 
-import codecs
 import io
 import re
 from collections.abc import Iterator
@@ -15,8 +14,8 @@ from typing import IO, Final
 
 MAX_BYTES: Final = 1 << 20
 
-_CHUNK_BYTES: Final = 1 << 16
-_NOT_TEXT: Final = re.compile("[\0\ud800-\udfff]")  # Undecodable bytes become surrogates.
+# Undecodable bytes become surrogates. UTF-16 without a byte order mark can be valid UTF-8, but contains NULs.
+_NOT_TEXT: Final = re.compile("[\0\ud800-\udfff]")
 
 
 class Unreadable(ValueError):
@@ -37,51 +36,20 @@ def decode(content: bytes, name: str, max_bytes: int = MAX_BYTES) -> str:
 
 
 def lines(stream: IO[bytes], name: str, max_characters: int = MAX_BYTES, *, exact: bool = False) -> Iterator[str]:
-    """Yield each line with \\n, or if `exact` with its own ending, as soon as it has arrived. Raises Unreadable."""
-    parts: list[str] = []
-    number, length = 1, 0
-    for chunk in _chunks(stream, name, exact):
-        for part in io.StringIO(chunk, newline=""):
-            parts.append(part)
-            length += len(part)
-            if length > max_characters:
+    """Yield each line with \\n, or unchanged if `exact`, as soon as it has arrived. Raises Unreadable."""
+    text = io.TextIOWrapper(stream, "utf-8-sig", "surrogateescape", newline="" if exact else None)
+    try:
+        for number, line in enumerate(iter(lambda: text.readline(max_characters + 1), ""), 1):
+            if not is_text(line):
+                raise Unreadable(f"line {number} of {name} is not valid UTF-8: save the file as UTF-8")
+            if len(line) > max_characters:
                 raise Unreadable(f"line {number} of {name} has more than {max_characters} characters: split it")
-            if part.endswith(("\n", "\r")):
-                yield _line(parts, number, name)
-                parts, number, length = [], number + 1, 0
-    if parts:
-        yield _line(parts, number, name)
+            yield line if exact else line.removeprefix("\ufeff")  # Each file joined by `cat` may have its own mark.
+    finally:
+        if not stream.closed:
+            text.detach()  # Otherwise the wrapper would close the caller's stream.
 
 
 def is_text(text: str) -> bool:
     """Return False if an argument or a typed line had bytes that are not UTF-8."""
     return _NOT_TEXT.search(text) is None
-
-
-def _line(parts: list[str], number: int, name: str) -> str:
-    line = "".join(parts)
-    if not is_text(line):
-        raise Unreadable(f"line {number} of {name} is not valid UTF-8 or UTF-16: save the file as UTF-8")
-    return line.removeprefix("\ufeff")  # Each file joined by `cat` has its own byte order mark.
-
-
-def _chunks(stream: IO[bytes], name: str, exact: bool) -> Iterator[str]:
-    content = stream.read(2)
-    decoder = io.IncrementalNewlineDecoder(_decoder(content), translate=not exact)
-    read_some = getattr(stream, "read1", stream.read)
-    try:
-        while content:
-            yield decoder.decode(content)
-            content = read_some(_CHUNK_BYTES)
-        yield decoder.decode(b"", final=True)
-    except UnicodeDecodeError:
-        raise Unreadable(f"{name} starts as UTF-16 but is damaged: save the file as UTF-8") from None
-
-
-def _decoder(head: bytes) -> codecs.IncrementalDecoder:
-    # Without a byte order mark, UTF-16 is recognized by the zero byte in its first character.
-    if head == codecs.BOM_UTF16_LE or head[1:] == b"\0":
-        return codecs.getincrementaldecoder("utf-16-le")()
-    if head == codecs.BOM_UTF16_BE or head[:1] == b"\0":
-        return codecs.getincrementaldecoder("utf-16-be")()
-    return codecs.getincrementaldecoder("utf-8")("surrogateescape")

@@ -53,15 +53,16 @@ def test_bad_settings_are_refused_without_their_values(text: str, problem: str):
     assert "hidden" not in str(refused.value)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "utf-16-le", "utf-16-be"])
-def test_secret_from_a_file_is_decoded_as_by_hactl(encoding: str):
-    assert settings.secret_text("census-token", TOKEN.encode(encoding).decode(errors="replace")) == TOKEN
+def test_secret_in_utf8_is_unchanged():
+    assert settings.secret_text("census-token", "äöword") == "äöword"
 
 
-@pytest.mark.parametrize("encoding", ["cp1252", "utf-16"])
-def test_secret_that_juju_has_damaged_is_refused(encoding: str):
-    with pytest.raises(settings.Invalid, match="census-token is not valid UTF-8"):
-        settings.secret_text("census-token", "äöword".encode(encoding).decode(errors="replace"))
+@pytest.mark.parametrize(
+    ("text", "encoding"), [("äöword", "cp1252"), (TOKEN, "utf-16"), (TOKEN, "utf-16-le"), (TOKEN, "utf-16-be")]
+)
+def test_secret_in_another_encoding_is_refused(text: str, encoding: str):
+    with pytest.raises(settings.Invalid, match=with_facts("census-token", "save its file as UTF-8")):
+        settings.secret_text("census-token", text.encode(encoding).decode(errors="replace"))
 
 
 def test_the_proxy_comes_from_the_new_keys_of_the_model_or_else_from_the_old_ones():

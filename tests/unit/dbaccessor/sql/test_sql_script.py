@@ -23,6 +23,12 @@ def test_comments_and_blank_lines_may_surround_statements_and_dot_commands():
     assert split("SELECT 1;\n-- the end\n") == ["SELECT 1;"]
 
 
+def test_byte_order_marks_of_joined_scripts_are_dropped_except_in_quotes():
+    trigger = "CREATE TRIGGER t BEGIN SELECT '\n\ufeff'; END;"
+
+    assert split(f"SELECT 1;\n\ufeff{trigger}\n\ufeff.tables\n\ufeff") == ["SELECT 1;", trigger, ".tables"]
+
+
 @given(st.lists(st.sampled_from(PIECES), max_size=30).map("".join))
 def test_line_by_line_equals_the_whole_text_at_once(text):
     def words(script):

@@ -1,4 +1,4 @@
-"""Every way of saving a text file gives the same result, or an error that names the file and quotes nothing."""
+"""Every UTF-8 file gives the same result, and any other an error that names the file and quotes nothing."""
 
 import io
 import os
@@ -9,7 +9,7 @@ from dbaccessor import schema
 from dbaccessor.support.text import reader
 
 TEXT = "-- größer\n\nSELECT 1;\n"
-ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"]
+ENCODINGS = ["utf-8", "utf-8-sig"]
 
 
 @pytest.mark.parametrize("ending", ["\n", "\r\n", "\r"])
@@ -29,16 +29,29 @@ def test_files_that_were_joined_lose_each_byte_order_mark():
     [
         ("a\nsecrét\n".encode("latin-1"), "line 2 of pw is not valid UTF-8"),
         (b"secr\0t", "line 1 of pw is not valid UTF-8"),
-        ("secret".encode("utf-16")[:-1], "pw starts as UTF-16"),
         (b"secret" * 200_000, "pw is larger than"),
     ],
-    ids=["latin-1", "nul", "torn utf-16", "too large"],
+    ids=["latin-1", "nul", "too large"],
 )
 def test_unreadable_names_the_file_and_the_cause_and_quotes_nothing(content, cause):
     with pytest.raises(reader.Unreadable, match=cause) as raised:
         reader.decode(content, "pw")
 
     assert "secr" not in str(raised.value)
+
+
+@pytest.mark.parametrize("text", ["secret", "secret\r\n", "\nsecret", "größer"])
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32", "utf-32-le"])
+def test_utf16_and_utf32_are_refused_with_the_remedy(encoding, text):
+    with pytest.raises(reader.Unreadable, match="of pw .* save the file as UTF-8"):
+        reader.decode(text.encode(encoding), "pw")
+
+
+def test_exact_lines_lose_only_the_first_byte_order_mark_and_leave_the_stream_open():
+    stream = io.BytesIO("'a\r\n\ufeffb\rc'".encode("utf-8-sig"))
+
+    assert list(reader.lines(stream, "stdin", exact=True)) == ["'a\r\n", "\ufeffb\r", "c'"]
+    assert not stream.closed
 
 
 def test_lines_yields_a_line_before_the_stream_ends():
