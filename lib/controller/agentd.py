@@ -31,7 +31,6 @@ from controller.api.agent.agent_conf import FILE_NAME
 from controller.api.agent.runner import STATE_FILE, Agent
 from dbaccessor.state import directory_lock
 from dbaccessor.support import decoding, fatal_errors
-from dbaccessor.support.text import standard_output
 
 log = logging.getLogger("agentd")
 
@@ -112,7 +111,7 @@ def _print_status(state_dir: Path) -> int:
     except (OSError, msgspec.DecodeError, KeyError, TypeError):
         print(f"agentd has not written {STATE_FILE} in {state_dir} yet; try again", file=sys.stderr)
         return _UNREACHABLE
-    sys.stdout.write(standard_output.exact_json(text.decode()))
+    sys.stdout.buffer.write(text)
     return 0 if connected else _UNREACHABLE
 
 

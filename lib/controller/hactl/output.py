@@ -18,7 +18,6 @@ from dbaccessor.cli import interrupts
 from dbaccessor.cli.table import Line
 from dbaccessor.cli.table import columns as columns
 from dbaccessor.support.sanitize import plain
-from dbaccessor.support.text import standard_output
 from dbaccessor.support.text.reader import Unreadable
 
 _F = TypeVar("_F", bound=Callable[..., object])
@@ -54,7 +53,7 @@ def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:
 
 def print_json(document: Any, indent: int = 2) -> None:
     """Print a document as indented JSON. A `msgspec.Raw` is treated as already encoded."""
-    text = standard_output.exact_json(msgspec.json.format(msgspec.json.encode(document), indent=indent).decode())
+    text = msgspec.json.format(msgspec.json.encode(document), indent=indent).decode()
     # JSON strings may contain some raw control characters. Escape them to protect the terminal; the value is the same.
     typer.echo("".join(c if c.isprintable() or c == "\n" else json.dumps(c)[1:-1] for c in text))
 

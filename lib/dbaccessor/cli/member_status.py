@@ -17,7 +17,6 @@ from dbaccessor.state import directory_lock, status_socket
 from dbaccessor.status import Status
 from dbaccessor.support import decoding
 from dbaccessor.support.sanitize import plain
-from dbaccessor.support.text import standard_output
 
 _NOT_RUNNING = 5
 _WATCH_SECONDS = 1.0
@@ -33,7 +32,7 @@ def show(directory: Path, *, as_json: bool, verbose: bool) -> int:
         print(plain(f"dbaccessor: {why_no_answer(directory, error)}"), file=sys.stderr)
         return _NOT_RUNNING
     if as_json:
-        print(standard_output.exact_json(msgspec.json.encode(document).decode()))
+        print(msgspec.json.encode(document).decode())
     else:
         table.print_lines(status_view.lines(status, datetime.datetime.now(datetime.UTC), verbose, status_view.MEMBER))
         for folder in document["aside"]:

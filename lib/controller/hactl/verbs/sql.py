@@ -21,7 +21,7 @@ from controller.unit.failure import USAGE, Failure
 from dbaccessor.cli import shell as loop
 from dbaccessor.cli import status_view
 from dbaccessor.support.sanitize import plain
-from dbaccessor.support.text import reader, standard_output
+from dbaccessor.support.text import reader
 
 _HELP = """\
 End each statement with a semicolon. Statements are read-only.
@@ -227,11 +227,6 @@ def _run_interactive(shell: Shell) -> None:
 def _show(shell: Shell, answer: Answer) -> None:
     if shell.format is SqlFormat.CSV:
         for line in csv(answer):
-            if not sys.stdout.isatty() and not standard_output.can_encode(line):
-                raise Failure(
-                    f"a row has a character that {sys.stdout.encoding} cannot encode: use a UTF-8 locale, or"
-                    " --format json"
-                )
             sys.stdout.write(f"{plain(line, None) if sys.stdout.isatty() else line}\r\n")
     else:
         shell.print_result(answer, table(answer))

@@ -63,22 +63,14 @@ def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, t
     assert "no member is running in" in run("status", tmp_path, status=5)
 
 
-@pytest.mark.parametrize("encoding", ["ascii", "ascii:surrogateescape", "latin-1"])
-def test_characters_that_the_terminal_lacks_are_escaped_and_json_stays_exact(directory, tmp_path, encoding):
+@pytest.mark.parametrize("encoding", ["ascii:surrogateescape", "latin-1"])
+def test_output_is_utf8_in_any_locale(directory, tmp_path, encoding):
     def run(module, *words):
         environment = {**os.environ, "PYTHONIOENCODING": encoding}
-        return subprocess.check_output([sys.executable, "-m", module, *words], env=environment, timeout=60)
+        return subprocess.check_output([sys.executable, "-m", module, *words], env=environment, timeout=60).decode()
 
-    assert run("dbaccessor", "sql", directory, "SELECT '表' AS a").split() == [b"a", rb"\u8868"]
-    assert json.loads(run("dbaccessor", "sql", directory, "SELECT 'é表'", "--format", "json"))["rows"] == [["é表"]]
-    assert rb"\u8868" in run("dbaccessor.authority", "found", tmp_path / "表")
-
-
-@pytest.mark.parametrize(("handler", "name"), [("strict", rb"\udcff"), ("surrogateescape", b"\xff")])
-def test_a_file_name_that_is_not_utf8_is_printed(tmp_path, handler, name):
-    line = [sys.executable, "-m", "dbaccessor.authority", "found", tmp_path / "\udcff"]
-
-    assert name in subprocess.check_output(line, env={**os.environ, "PYTHONIOENCODING": f"utf-8:{handler}"}, timeout=60)
+    assert run("dbaccessor", "sql", directory, "SELECT 'é表' AS a").split() == ["a", "é表"]
+    assert r"表\udcff" in run("dbaccessor.authority", "found", tmp_path / "表\udcff")
 
 
 def test_sql_writes_only_when_allowed_and_escapes_what_it_prints(run, directory):

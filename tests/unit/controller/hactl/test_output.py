@@ -34,7 +34,7 @@ def test_json_keeps_the_text_and_is_printable(capsys: pytest.CaptureFixture[str]
     assert json.loads(out) == {"name": HOSTILE + "\U000e0001"}
 
 
-def test_text_is_escaped_and_json_stays_exact_if_the_encoding_lacks_a_character(monkeypatch):
+def test_output_is_utf8_in_any_locale(monkeypatch):
     monkeypatch.setattr(sys, "stdout", stdout := io.TextIOWrapper(io.BytesIO(), "latin-1", write_through=True))
     standard_output.escape_unencodable()
 
@@ -43,5 +43,5 @@ def test_text_is_escaped_and_json_stays_exact_if_the_encoding_lacks_a_character(
     output.print_json("é表\U0001f600")
 
     *lines, document = stdout.buffer.getvalue().splitlines()
-    assert lines == [b"\xe9\\u8868"] * 2
+    assert lines == ["é表".encode()] * 2
     assert json.loads(document) == "é表\U0001f600"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import io
 import json
 import sqlite3
 from collections.abc import Callable
@@ -17,7 +16,6 @@ from controller.controllerd.control import database_routes
 from controller.hactl.app import app
 from controller.hactl.verbs import sql
 from controller.hactl.verbs.sql import Answer
-from controller.unit.failure import Failure
 from dbaccessor import errors
 from fakes.sqlite_database import SqliteDatabase
 from samples.statuses import typed
@@ -312,11 +310,3 @@ def test_invalid_utf8_is_a_usage_error(monkeypatch, words: tuple[str, ...]):
     done = CliRunner().invoke(app, ["--state-dir", "/nowhere", "sql", *words], input=b"SELECT '\xff';\n")
 
     assert (done.exit_code, "UTF-8" in done.stderr, asked) == (2, True, [])
-
-
-def test_csv_fails_instead_of_changing_a_character_that_the_encoding_lacks(monkeypatch):
-    monkeypatch.setattr("sys.stdout", io.TextIOWrapper(io.BytesIO(), "latin-1", "backslashreplace"))
-    shell = sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.CSV, limit=1, seconds=1, unlisted=False)
-
-    with pytest.raises(Failure, match="UTF-8 locale"):
-        sql._show(shell, Answer(("a",), (("表",),)))
