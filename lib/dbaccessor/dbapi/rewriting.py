@@ -138,7 +138,7 @@ def literal(value: Value) -> str:
         case None:
             return "NULL"
         case str():
-            return "'" + value.replace("'", "''") + "'"
+            return tokens.string_literal(value)
         case bytes():
             return f"x'{value.hex()}'"
         case _:

@@ -161,6 +161,10 @@ def quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
+def string_literal(text: str) -> str:
+    return "'" + text.replace("'", "''") + "'"
+
+
 def comments(text: str) -> tuple[str, ...]:
     return tuple(m[0] for m in _TOKEN.finditer(text) if m.lastgroup == "space" and m[0].startswith(("--", "/*")))
 

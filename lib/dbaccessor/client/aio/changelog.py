@@ -16,7 +16,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from dbaccessor.sql.tokens import quoted
+from dbaccessor.sql.tokens import quoted, string_literal
 
 LOG: Final = "schema_change"
 KEPT: Final = 100_000
@@ -54,8 +54,8 @@ def trigger_names(table: str) -> list[str]:
 
 def objects(table: str) -> str:
     """Return the FROM and WHERE clauses that find the table's mark and all of its triggers."""
-    is_trigger = f"type = 'trigger' AND tbl_name = {_literal(table)} COLLATE NOCASE"
-    return f"FROM sqlite_schema WHERE ({is_trigger}) OR (type = 'index' AND name = {_literal(mark(table))})"
+    is_trigger = f"type = 'trigger' AND tbl_name = {string_literal(table)} COLLATE NOCASE"
+    return f"FROM sqlite_schema WHERE ({is_trigger}) OR (type = 'index' AND name = {string_literal(mark(table))})"
 
 
 def judge(table: str, rowids: Mapping[str, int]) -> Triggers:
@@ -117,7 +117,7 @@ def _encode(values: Sequence[str]) -> str:
 def _before(table: str, operation: str) -> str:
     """Return a trigger that logs a DOUBT entry whenever a newer trigger exists, even one that is dropped soon after."""
     newest = f"(SELECT name {objects(table)} ORDER BY rowid DESC LIMIT 1)"
-    when = f"{newest} IS NOT {_literal(mark(table))}"
+    when = f"{newest} IS NOT {string_literal(mark(table))}"
     return f"BEFORE {operation.upper()} ON {quoted(table)} WHEN {when} BEGIN {_doubt(table, '1')} {_trim()} END"
 
 
@@ -135,7 +135,7 @@ def _after(table: str, operation: str, key: Mapping[str, str]) -> str:
         # Foreign key actions run before any AFTER trigger, and triggers on the affected rows can undo this change.
         # Several rows may have a NULL key, so finding one does not mean that a delete was undone.
         is_undone = exists(row, "=") if logged_operation == "delete" else f"NOT {exists(row, 'IS')}"
-        entry = f"{_literal(table)}, '{logged_operation}', {_encode([f'{row}.{column}' for column in columns])}"
+        entry = f"{string_literal(table)}, '{logged_operation}', {_encode([f'{row}.{column}' for column in columns])}"
         return f"{_doubt(table, f'{condition} AND {is_undone}')} {APPEND} SELECT {entry} WHERE {condition};"
 
     if operation == "update":
@@ -147,13 +147,9 @@ def _after(table: str, operation: str, key: Mapping[str, str]) -> str:
 
 
 def _doubt(table: str, condition: str) -> str:
-    return f"{APPEND} SELECT '{LOG}', '{DOUBT}', {_literal(table)} WHERE {condition};"
+    return f"{APPEND} SELECT '{LOG}', '{DOUBT}', {string_literal(table)} WHERE {condition};"
 
 
 def _trim() -> str:
     # The oldest entry that is kept is the position of a watch that is KEPT changes behind.
     return f"DELETE FROM {LOG} WHERE seq < (SELECT max(seq) FROM {LOG}) - {KEPT};"
-
-
-def _literal(text: str) -> str:
-    return "'" + text.replace("'", "''") + "'"
