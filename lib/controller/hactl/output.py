@@ -64,10 +64,10 @@ def print_lines(*lines: str) -> None:
         typer.echo(plain(line, None))
 
 
-def print_result(format: Format, document: Any, lines: Iterable[str], indent: int = 2) -> None:
+def print_result(format: Format, document: Any, lines: Iterable[str]) -> None:
     """Print the document as JSON for a program, or the lines for a person."""
     if format is Format.JSON:
-        print_json(document, indent)
+        print_json(document)
     else:
         for line in lines:
             print_lines(line)

@@ -1,40 +1,63 @@
-"""The read loop shared by `dbaccessor sql` and `hactl sql`. It passes statements and dot-commands to a back end."""
+"""The SQL shell of `dbaccessor sql` and `hactl sql`: its read loop and dot-commands. A back end runs the statements."""
 
 from __future__ import annotations
 
 import contextlib
 import io
 import sys
-from dataclasses import dataclass
-from typing import ClassVar, Protocol
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, ClassVar, NamedTuple, Protocol
 
-from dbaccessor.sql import sql_script
-from dbaccessor.support.text import reader
+import msgspec
+
+from dbaccessor import errors
+from dbaccessor.cli import table
+from dbaccessor.sql import display, internal_tables, sql_script, tokens
+from dbaccessor.support.text import reader, spelling
+
+_HELP = """\
+End each statement with a semicolon. Statements are read-only without --write.
+Ctrl-D exits. Ctrl-C cancels a statement, or exits if --write was given.
+.tables [NAME]  list the tables and views; NAME may be a LIKE pattern
+.schema [NAME]  show the SQL statements that created them, and their indexes and triggers
+{}.quit           exit the shell"""
 
 
-@dataclass(frozen=True)
-class Rules:
-    """The behaviour that differs between the two shells."""
+class Result(msgspec.Struct, frozen=True):
+    """The result of a statement. Its values are those of `display.as_json`."""
 
-    max_statement_characters: int
-    errors: tuple[type[Exception], ...]
-    """The exceptions that a failed statement raises. They abort a script, but not an interactive session."""
-    error_names_script_line: bool
-    error_skips_rest_of_typed_line: bool
-    survives_ctrl_c: bool
+    columns: tuple[str, ...]
+    rows: tuple[tuple[Any, ...], ...]
+
+    def lines(self) -> Iterator[str]:
+        return table.columns(self.columns, ([display.as_text(value) for value in row] for row in self.rows))
+
+
+class Command(NamedTuple):
+    """A dot-command that only one back end has. `run` receives the rest of the line."""
+
+    help: str
+    run: Callable[[str], None]
 
 
 class Backend(Protocol):
     """Runs statements on a database, and prints in the formats of its command."""
 
-    rules: ClassVar[Rules]
+    max_statement_characters: ClassVar[int]
+    failures: ClassVar[tuple[type[Exception], ...]]
+    """Refused, and what a failed statement raises. These abort a script, but not an interactive session."""
+    database: str
+    may_write: bool
 
-    def execute(self, text: str) -> None:
-        """Run a statement or one of the back end's dot-commands, and print the result."""
+    def commands(self) -> Mapping[str, Command]: ...
 
-    def prompt(self, *, is_continued: bool) -> str: ...
+    def execute(self, statement: str) -> None:
+        """Run a statement, and print its result."""
 
-    def print_help(self) -> None: ...
+    def read(self, query: str) -> Result: ...
+
+    def print_result(self, document: object, lines: Iterable[str]) -> None:
+        """Print the document for a program, or the lines for a person."""
 
     def warn(self, sentence: str) -> None: ...
 
@@ -43,72 +66,82 @@ class Quit(Exception):
     """Raised by the `run_…` functions when the input contains `.quit` or `.exit`."""
 
 
-def split_command(text: str) -> tuple[str, str]:
-    """Return the first word of a dot-command, and its argument."""
-    word, _, argument = text.strip().rstrip(";").strip().partition(" ")
-    return word, argument.strip()
-
-
 def run_one(backend: Backend, text: str) -> None:
-    """Run one statement or dot-command."""
-    # A statement may be hundreds of megabytes long, so only split dot-commands.
-    word = split_command(text)[0] if text.lstrip().startswith(".") else None
-    if word in (".quit", ".exit"):
-        raise Quit
-    if word == ".help":
-        backend.print_help()
+    """Run one statement or dot-command. Raises Refused for an invalid dot-command, and the back end's failures."""
+    if text.lstrip().startswith("."):
+        word, _, argument = text.strip().rstrip(";").strip().partition(" ")
+        _run_command(backend, word, argument.strip())
     else:
         backend.execute(text)
 
 
 def run_script(backend: Backend, script: str | None = None) -> None:
-    """Run `script`, or else stdin, up to the first error. Raises Unreadable, and the back end's errors."""
-    rules = backend.rules
+    """Run `script`, or else stdin, up to the first error. Raises Unreadable, and the errors of `run_one`."""
     if script is None:
-        lines = reader.lines(sys.stdin.buffer, "stdin", rules.max_statement_characters, exact=True)
+        lines = reader.lines(sys.stdin.buffer, "stdin", backend.max_statement_characters, exact=True)
     else:
         lines = io.StringIO(script, newline="")
-    for number, text in sql_script.numbered(lines, rules.max_statement_characters):
+    for number, text in sql_script.numbered(lines, backend.max_statement_characters):
         try:
             run_one(backend, text)
-        except rules.errors as error:
-            if rules.error_names_script_line:
-                error.args = (f"line {number}: {error}",)
+        except backend.failures as error:
+            error.args = (f"line {number}: {error}",)
             raise
 
 
 def run_terminal(backend: Backend) -> None:
-    """Prompt for statements and run them, until Ctrl-D."""
+    """Prompt for statements and run them, until Ctrl-D. An error or Ctrl-C discards the rest of the typed input."""
     with contextlib.suppress(ImportError):
         import readline  # noqa: F401 -- importing it gives input() its history and keys.
-    rules = backend.rules
-    splitter = sql_script.Splitter(rules.max_statement_characters)
+    print("End each statement with a semicolon. Type .help for help, and press Ctrl-D to exit.")
+    splitter = sql_script.Splitter(backend.max_statement_characters)
     while True:
         try:
-            line = input(backend.prompt(is_continued=bool(splitter.pending)))
-            texts = list(splitter.feed(line + "\n"))
+            line = input("… " if splitter.pending else f"{backend.database}> ")
+            for text in splitter.feed(line + "\n"):
+                run_one(backend, text)
+            continue
         except EOFError:
+            print()
             return
         except KeyboardInterrupt:
-            if not rules.survives_ctrl_c:
-                raise
+            if backend.may_write:
+                raise  # A write may have taken effect, so exit and let `interrupts` report the outcome.
             print(flush=True)
-            splitter = sql_script.Splitter(rules.max_statement_characters)
-        else:
-            _run_typed_line(backend, texts)
-
-
-def _run_typed_line(backend: Backend, texts: list[str]) -> None:
-    rules = backend.rules
-    for text in texts:
-        try:
-            run_one(backend, text)
-        except rules.errors as error:
-            backend.warn(str(error))
-            if rules.error_skips_rest_of_typed_line:
-                return
-        except KeyboardInterrupt:
-            if not rules.survives_ctrl_c:
-                raise
             backend.warn("the statement was cancelled")
-            return
+        except backend.failures as error:
+            backend.warn(str(error))
+        splitter = sql_script.Splitter(backend.max_statement_characters)
+
+
+def _run_command(backend: Backend, word: str, argument: str) -> None:
+    commands = backend.commands()
+    match word:
+        case ".quit" | ".exit":
+            raise Quit
+        case ".help":
+            text = _HELP.format("".join(f"{command.help}\n" for command in commands.values()))
+            backend.print_result({"help": text}, text.splitlines())
+        case ".tables":
+            result = _query_schema(backend, "name", argument, "AND type IN ('table', 'view') ORDER BY name")
+            backend.print_result(result, result.lines())
+        case ".schema" | ".ddl":
+            result = _query_schema(backend, "sql", argument, "ORDER BY rowid")
+            script = "\n".join(f"{sql};" for (sql,) in result.rows)
+            backend.print_result(result, script.expandtabs().splitlines())
+        case _ if word in commands:
+            commands[word].run(argument)
+        case _:
+            raise errors.Refused(f"unknown command {word}; .help lists all commands")
+
+
+def _query_schema(backend: Backend, column: str, pattern: str, clauses: str) -> Result:
+    """Return a column of `sqlite_schema` for the user's objects whose name or table matches the pattern."""
+    like = tokens.string_literal(spelling.trim(pattern) or "%")
+    result = backend.read(
+        f"SELECT {column} FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' AND name NOT IN ({internal_tables.NAMES})"
+        f" AND (name LIKE {like} OR tbl_name LIKE {like}) {clauses}"
+    )
+    if pattern and not result.rows:
+        raise errors.Refused(f"no table or view matches {pattern}: use .tables to list them")
+    return result

@@ -18,18 +18,12 @@ class Line(NamedTuple):
     style: str = ""
 
 
-def columns(head: Sequence[str], rows: Iterable[Sequence[str]], *, underlined: bool = False) -> Iterator[str]:
-    """Yield a header line and one line per row. Non-printable characters in the rows are escaped."""
-    table = [tuple(head), *(tuple(plain(cell, None) for cell in row) for row in rows)]
+def columns(head: Sequence[str], rows: Iterable[Sequence[str]]) -> Iterator[str]:
+    """Yield a header line and one line per row. Non-printable characters are escaped."""
+    table = [tuple(plain(cell, None) for cell in row) for row in (head, *rows)]
     widths = [min(max(len(row[i]) for row in table), _MAX_PADDING) for i in range(len(head))]
-    if underlined:
-        table.insert(1, tuple("-" * width for width in widths))
     for row in table:
         yield "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
-
-
-def show(header: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
-    print_lines(map(Line, columns([plain(title, None) for title in header], rows)))
 
 
 def print_lines(lines: Iterable[Line]) -> None:

@@ -83,12 +83,14 @@ def test_sql_shell_reads_and_writes_only_when_allowed(cluster):
     assert "controller_node" in ask(".tables").stdout
     assert "CREATE TABLE controller_node" in ask(".ddl controller_node").stdout
     assert "online, leader, local" in ask(".cluster").stdout
+    assert "schema_patch" not in ask(".tables").stdout
+    assert ask(".schema missing").returncode == 2
     unknown = ask("--namespace", "tt", "SELECT 1")
     assert (unknown.returncode, "there is no database tt" in unknown.stderr) == (1, True)
     here = ("--namespace", "t", "--unlisted")
 
     found = ask(*here, "--limit", "2", "SELECT n FROM t ORDER BY n DESC")
-    assert found.stdout.split() == ["n", "-", "4", "3"]
+    assert found.stdout.split() == ["n", "4", "3"]
     assert "only the first 2 rows" in found.stderr
     assert json_output(ask(*here, "--format", "json", "SELECT x'00' AS b, 9e999 AS r, NULL"))["rows"] == [
         [{"blob": "00"}, {"real": "inf"}, None]

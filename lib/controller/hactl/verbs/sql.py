@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import datetime
 import enum
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any, ClassVar, TypeVar
@@ -15,28 +14,19 @@ import msgspec
 import typer
 
 from controller.hactl import output
-from controller.hactl.output import Format, columns
+from controller.hactl.output import Format
 from controller.unit import control_client
 from controller.unit.failure import USAGE, Failure
+from dbaccessor import errors
 from dbaccessor.cli import shell as loop
 from dbaccessor.cli import status_view
+from dbaccessor.sql import display
 from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text import reader
-
-_HELP = """\
-End each statement with a semicolon. Statements are read-only.
-Ctrl-C cancels a statement, and Ctrl-D exits the shell.
-.tables         list the tables, views and indexes
-.ddl [NAME]     show the SQL statements that created them
-.namespaces     list the cluster's databases
-.use NAME       switch to another database
-.cluster        show the members and the leader
-.quit           exit the shell"""
 
 # hactl waits this much longer than the request's deadline, because the response may still be in transit.
 _GRACE_SECONDS = 5.0
 _MAX_STATEMENT_CHARACTERS = 4 << 20  # control.socket rejects larger requests.
-_TABLES = "SELECT type, name, tbl_name FROM sqlite_schema WHERE name NOT LIKE 'sqlite_%' ORDER BY type, name"
 # A spreadsheet treats a cell that starts with one of these as a formula. A leading apostrophe keeps it as text.
 _FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r", "\n", "'")
 
@@ -47,9 +37,7 @@ class SqlFormat(enum.StrEnum):
     CSV = "csv"
 
 
-class Answer(msgspec.Struct, frozen=True):
-    columns: tuple[str, ...]
-    rows: tuple[tuple[Any, ...], ...]
+class Answer(loop.Result, frozen=True):
     truncated: bool = False
 
 
@@ -66,79 +54,70 @@ _T = TypeVar("_T")
 class Shell:
     """The `hactl sql` shell's back end, which sends statements to controllerd. With `indent` 0, JSON is one line."""
 
-    rules: ClassVar[loop.Rules] = loop.Rules(
-        max_statement_characters=_MAX_STATEMENT_CHARACTERS,
-        errors=(Failure,),
-        error_names_script_line=False,
-        error_skips_rest_of_typed_line=True,
-        survives_ctrl_c=True,
-    )
+    max_statement_characters: ClassVar[int] = _MAX_STATEMENT_CHARACTERS
+    failures: ClassVar[tuple[type[Exception], ...]] = (errors.Refused, Failure)
 
     state_dir: Path
-    namespace: str
+    database: str
     format: SqlFormat
     limit: int
     seconds: float
     unlisted: bool
     indent: int = 2
+    may_write: bool = False  # With --write, hactl runs one statement without the shell.
 
-    def execute(self, text: str) -> None:
-        _check_text(text)
-        word, rest = loop.split_command(text)
-        match word:
-            case "":
-                return
-            case ".namespaces":
-                _show(self, self.namespaces())
-            case ".use":
-                self.namespace = rest or self.namespace
-            case ".cluster":
-                body = control_client.ask(self.state_dir, "GET", "/status")
-                status_lines = status_view.lines(control_client.parse_status(body), datetime.datetime.now(datetime.UTC))
-                self.print_result(msgspec.Raw(body), (line.plain for line in status_lines))
-            case ".tables":
-                _show(self, self.read(_TABLES))
-            case ".ddl" | ".schema":
-                name_filter = f" AND (name = {_literal(rest)} OR tbl_name = {_literal(rest)})" if rest else ""
-                definitions = self.read(
-                    f"SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL{name_filter} ORDER BY rowid"
-                )
-                self.print_result(
-                    definitions, (line for (sql,) in definitions.rows for line in f"{sql};".expandtabs().splitlines())
-                )
-            case _ if word.startswith("."):
-                raise Failure(f"unknown command {word}; .help lists all commands", USAGE)
-            case _:
-                _show(self, self.read(text))
+    def commands(self) -> Mapping[str, loop.Command]:
+        return {
+            ".namespaces": loop.Command(".namespaces     list the cluster's databases", self._show_namespaces),
+            ".use": loop.Command(".use NAME       switch to another database", self._use),
+            ".cluster": loop.Command(".cluster        show the members and the leader", self._show_cluster),
+        }
 
-    def prompt(self, *, is_continued: bool) -> str:
-        return f"{self.namespace}> "
-
-    def print_help(self) -> None:
-        self.print_result({"help": _HELP}, _HELP.splitlines())
+    def execute(self, statement: str) -> None:
+        answer = self.read(statement)
+        self.print_result(answer, answer.lines())
 
     def warn(self, sentence: str) -> None:
         output.warn(sentence)
 
-    def read(self, statement: str) -> Answer:
-        return self._ask("POST", "/sql", self._request(statement) | {"limit": self.limit}, Answer)
+    def read(self, query: str) -> Answer:
+        return self._ask("POST", "/sql", self._request(query) | {"limit": self.limit}, Answer)
 
     def write(self, statement: str, *, apply: bool) -> Outcome:
         """Run one statement in a transaction that is committed only with `apply`. Raises Failure."""
         return self._ask("POST", "/sql/write", self._request(statement) | {"apply": apply}, Outcome, changes=apply)
 
-    def namespaces(self) -> Answer:
-        response = self._ask("GET", "/databases", {"deadline-seconds": self.seconds}, dict[str, list[str]])
-        return Answer(("namespace",), tuple((name,) for name in response["databases"]))
-
     def print_result(self, document: object, lines: Iterable[str]) -> None:
-        output.print_result(Format.JSON if self.format is SqlFormat.JSON else Format.TEXT, document, lines, self.indent)
+        if self.format is SqlFormat.JSON:
+            output.print_json(document, self.indent)
+            return
+        if self.format is SqlFormat.CSV and isinstance(document, Answer):
+            for line in csv(document):
+                sys.stdout.write(f"{plain(line, None) if sys.stdout.isatty() else line}\r\n")
+        else:
+            output.print_result(Format.TEXT, document, lines)
+        if isinstance(document, Answer) and document.truncated:
+            output.warn(f"only the first {len(document.rows)} rows are shown; narrow the query or raise --limit")
+
+    def _show_namespaces(self, _: str) -> None:
+        response = self._ask("GET", "/databases", {"deadline-seconds": self.seconds}, dict[str, list[str]])
+        answer = Answer(("namespace",), tuple((name,) for name in response["databases"]))
+        self.print_result(answer, answer.lines())
+
+    def _use(self, name: str) -> None:
+        _check_text(name)
+        self.database = name or self.database
+
+    def _show_cluster(self, _: str) -> None:
+        body = control_client.ask(self.state_dir, "GET", "/status")
+        lines = status_view.lines(control_client.parse_status(body), datetime.datetime.now(datetime.UTC))
+        self.print_result(msgspec.Raw(body), (line.plain for line in lines))
 
     def _request(self, statement: str) -> dict[str, Any]:
         _check_text(statement)
         return {
             "sql": statement,
-            "namespace": self.namespace,
+            "namespace": self.database,
             "deadline-seconds": self.seconds,
             "unlisted": self.unlisted,
         }
@@ -182,24 +161,25 @@ def sql(
     if write and statement is not None:
         _write(shell, statement, yes)
         return
-    with contextlib.suppress(loop.Quit):
+    try:
         if statement is not None:
             _check_text(statement)
             loop.run_one(shell, statement)
         elif sys.stdin.isatty():
-            _run_interactive(shell)
+            loop.run_terminal(shell)
         else:
             shell.indent = 0
-            try:
-                loop.run_script(shell)
-            except reader.Unreadable as error:
-                raise Failure(str(error), USAGE) from None
+            loop.run_script(shell)
+    except loop.Quit:
+        pass
+    except (errors.Refused, reader.Unreadable) as error:
+        raise Failure(str(error), USAGE) from None
 
 
 def _write(shell: Shell, statement: str, yes: bool) -> None:
     preview = shell.write(statement, apply=False)
     effect = _describe_effect(preview)
-    output.warn(f"in {shell.namespace}, as one transaction on the leader, this changes {effect}: {statement.strip()}")
+    output.warn(f"in {shell.database}, as one transaction on the leader, this changes {effect}: {statement.strip()}")
     if not yes and not (sys.stdin.isatty() and typer.confirm("commit this change?", err=True)):
         raise Failure("nothing was changed: add --yes to commit the change")
     outcome = shell.write(statement, apply=True)
@@ -218,22 +198,6 @@ def _format_row_count(outcome: Outcome) -> str:
     return "1 row" if outcome.rows_affected == 1 else f"{outcome.rows_affected} rows"
 
 
-def _run_interactive(shell: Shell) -> None:
-    output.print_lines("this shell is read-only; .help lists its commands")
-    loop.run_terminal(shell)
-    output.print_lines()
-
-
-def _show(shell: Shell, answer: Answer) -> None:
-    if shell.format is SqlFormat.CSV:
-        for line in csv(answer):
-            sys.stdout.write(f"{plain(line, None) if sys.stdout.isatty() else line}\r\n")
-    else:
-        shell.print_result(answer, table(answer))
-    if answer.truncated and shell.format is not SqlFormat.JSON:
-        output.warn(f"only the first {len(answer.rows)} rows are shown; narrow the query or raise --limit")
-
-
 def csv(answer: Answer) -> Iterator[str]:
     """Yield RFC 4180 records. Only strings are quoted, so 7 differs from "7", and NULL from ""."""
     for row in (answer.columns, *answer.rows):
@@ -242,25 +206,9 @@ def csv(answer: Answer) -> Iterator[str]:
 
 def _format_csv_field(value: object) -> str:
     if not isinstance(value, str):
-        return "" if value is None else _format_cell(value)
+        return "" if value is None else display.as_text(value)
     is_formula = value.startswith(_FORMULA_PREFIXES) or value.lstrip().startswith(_FORMULA_PREFIXES)
     return '"{}"'.format((f"'{value}" if is_formula else value).replace('"', '""'))
-
-
-def table(answer: Answer) -> Iterator[str]:
-    return columns(answer.columns, [[_format_cell(value) for value in row] for row in answer.rows], underlined=True)
-
-
-def _format_cell(value: object) -> str:
-    match value:
-        case None:
-            return "NULL"
-        case {"blob": str(text)}:
-            return f"x'{text}'"
-        case {"real": str(text)}:
-            return text
-        case _:
-            return str(value)
 
 
 def _check_text(text: str) -> None:
@@ -268,7 +216,3 @@ def _check_text(text: str) -> None:
         text.encode()
     except UnicodeEncodeError:
         raise Failure("the input is not valid UTF-8; write binary data as x'00ff'", USAGE) from None
-
-
-def _literal(text: str) -> str:
-    return "'" + text.replace("'", "''") + "'"

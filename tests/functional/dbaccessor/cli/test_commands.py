@@ -93,24 +93,50 @@ def test_sql_has_help_and_quit_and_quit_commits_nothing(run, directory):
     assert "t" not in run("sql", directory, ".tables").split()
 
 
-def test_interactive_sql_continues_after_an_error_and_exits_on_ctrl_c(directory, monkeypatch, capsys):
-    typed = ["SELECT missing; SELECT", "7 AS a;"]
+def test_sql_lists_and_defines_only_the_users_objects(run, directory):
+    table = """CREATE TABLE "it's" (\n  a UNIQUE);"""
+    index = """CREATE INDEX i ON "it's" (a);"""
+    run("sql", directory, "--write", f"{table} {index} CREATE VIEW sqlitex AS SELECT 1")
 
-    def keyboard(prompt):
-        print(prompt, end="")
-        if not typed:
-            raise KeyboardInterrupt
-        return typed.pop(0)
+    assert run("sql", directory, ".tables") == "name\nit's\nsqlitex\n"
+    assert run("sql", directory, ".schema IT's") == f"{table}\n{index}\n"
+    assert run("sql", directory, ".ddl i") == f"{index}\n"
+    assert "no table or view matches i" in run("sql", directory, ".tables i", status=1)
 
-    monkeypatch.setattr("builtins.input", keyboard)
-    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
 
-    assert entry_point.main(["sql", str(directory)]) == 1
+@pytest.fixture
+def type_lines(monkeypatch):
+    """Type these lines on a terminal, then Ctrl-D. An exception among them is raised instead."""
+
+    def type_lines(*lines):
+        remaining = iter(lines)
+
+        def keyboard(prompt):
+            print(prompt, end="")
+            if not isinstance(line := next(remaining, EOFError), str):
+                raise line
+            return line
+
+        monkeypatch.setattr("builtins.input", keyboard)
+        monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+
+    return type_lines
+
+
+def test_interactive_sql_discards_pending_input_after_an_error_or_ctrl_c(directory, type_lines, capsys):
+    type_lines("SELECT missing; SELECT 5; SELECT", "SELECT 6", KeyboardInterrupt, "SELECT", "7 AS a;")
+
+    assert entry_point.main(["sql", str(directory)]) == 0
     said = capsys.readouterr()
-    assert said.out.endswith("main> … a\n7\nmain> ")
-    failed, interrupted = said.err.splitlines()
-    assert failed == "no such column: missing (code 1)"
-    assert has_facts(interrupted, "interrupted", "nothing was changed")
+    assert said.out.endswith("exit.\nmain> main> … \nmain> … a\n7\nmain> \n")
+    assert said.err.splitlines() == ["no such column: missing (code 1)", "the statement was cancelled"]
+
+
+def test_interactive_sql_with_write_exits_on_ctrl_c_and_reports_the_outcome(directory, type_lines, capsys):
+    type_lines("BEGIN; CREATE TABLE interrupted (a);", "SELECT missing; COMMIT;", KeyboardInterrupt)
+
+    assert entry_point.main(["sql", "--write", str(directory)]) == 1
+    assert has_facts(capsys.readouterr().err, "interrupted", "after statement 2", "rolled back")
 
 
 def test_sql_loads_a_dump_keeps_cr_in_texts_and_names_the_line_of_an_error(run, directory, monkeypatch):

@@ -17,6 +17,7 @@ from controller.hactl.app import app
 from controller.hactl.verbs import sql
 from controller.hactl.verbs.sql import Answer
 from dbaccessor import errors
+from dbaccessor.cli import shell
 from fakes.sqlite_database import SqliteDatabase
 from samples.statuses import typed
 
@@ -35,7 +36,7 @@ def test_csv_distinguishes_strings_from_numbers_nulls_and_formulas():
 
 
 def test_one_long_cell_does_not_widen_every_row():
-    lines = list(sql.table(Answer(("a", "b"), (("x" * 100_000, 1), *[("y", 2)] * 100))))
+    lines = list(Answer(("a", "b"), (("x" * 100_000, 1), *[("y", 2)] * 100)).lines())
 
     assert sum(map(len, lines)) < 200_000
 
@@ -45,7 +46,7 @@ def test_shell_discards_pending_input_on_ctrl_c_an_error_and_ctrl_d(monkeypatch)
         [
             "SELECT 'open",
             KeyboardInterrupt(),
-            "SELECT '\udcff'; SELECT 3;",
+            "SELECT '\udcff'; SELECT 3; SELECT",
             "SELECT 1;",
             ".use other",
             "SELECT 2",
@@ -67,7 +68,7 @@ def test_shell_discards_pending_input_on_ctrl_c_an_error_and_ctrl_d(monkeypatch)
     monkeypatch.setattr("builtins.input", keyboard)
     monkeypatch.setattr("controller.unit.unix_http.request", request)
 
-    sql._run_interactive(sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.TEXT, 10, 1.0, False))
+    shell.run_terminal(sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.TEXT, 10, 1.0, False))
 
     assert asked == ["SELECT 1;"]
     assert list(typed) == []
@@ -76,9 +77,8 @@ def test_shell_discards_pending_input_on_ctrl_c_an_error_and_ctrl_d(monkeypatch)
 def test_table_aligns_columns_and_escapes_control_characters():
     answer = Answer(("id", "text"), ((1, "a\x1b[2Jb"), (100, None), (2, {"blob": "00ff"}), (3, {"real": "-inf"})))
 
-    assert list(sql.table(answer)) == [
+    assert list(answer.lines()) == [
         "id   text",
-        "---  ---------",
         "1    a\\x1b[2Jb",
         "100  NULL",
         "2    x'00ff'",
@@ -177,7 +177,6 @@ def ask(monkeypatch: pytest.MonkeyPatch) -> Callable[..., str]:
     ("statement", "document"),
     [
         (".cluster", STATUS),
-        (".help", {"help": sql._HELP}),
         (".namespaces", {"columns": ["namespace"], "rows": [["controller"]], "truncated": False}),
         (".tables", ANSWERS["/sql"]),
         (".ddl t", ANSWERS["/sql"]),
@@ -190,15 +189,21 @@ def test_json_format_prints_one_document_for_every_statement(ask: Callable[..., 
 
 @pytest.mark.parametrize("word", [".quit", ".exit", ".quit;"])
 def test_quit_and_exit_end_the_shell_on_stdin(ask: Callable[..., str], word: str):
-    assert json.loads(ask(typed=f".help\n{word}\n.no-such-word\n")) == {"help": sql._HELP}
+    assert ".use NAME " in json.loads(ask(typed=f".help\n{word}\n.no-such-word\n"))["help"]
 
 
 def test_json_format_prints_one_line_per_statement(ask: Callable[..., str]):
     printed = ask(typed=".cluster\n.use controller\n.help\nSELECT sql\nFROM sqlite_schema;\n.namespaces\n")
 
     found = [json.loads(line) for line in printed.splitlines()]
-    assert found[:3] == [STATUS, {"help": sql._HELP}, ANSWERS["/sql"]]
+    assert found[:3] == [STATUS, json.loads(ask(".help")), ANSWERS["/sql"]]
     assert len(found) == 4
+
+
+def test_an_error_on_stdin_names_its_line():
+    done = CliRunner().invoke(app, ["--state-dir", "/nowhere", "sql"], input="-- comment\n.dump\n")
+
+    assert (done.exit_code, "line 2: unknown command .dump" in done.stderr) == (2, True)
 
 
 class OneDatabase:
