@@ -95,4 +95,6 @@ def _execute(options: argparse.Namespace) -> int:
 
 def _target(options: argparse.Namespace) -> restores.Target:
     new_cluster = options.command == "restore" and options.new_cluster
-    return restores.Target(options.member, put_aside=options.put_aside, force=options.force, new_cluster=new_cluster)
+    return restores.Target(
+        options.member, options.put_aside, options.force, new_cluster=new_cluster, partial=options.partial
+    )

@@ -114,6 +114,9 @@ def make_parser() -> argparse.ArgumentParser:
             "--put-aside", action="store_true", help="move any existing data to the aside/ subdirectory"
         )
         command.add_argument(
+            "--partial", action="store_true", help="remove the cluster's databases that the file does not contain"
+        )
+        command.add_argument(
             "--force",
             action="store_true",
             help="continue even if other members may still be running; their data is replaced too",

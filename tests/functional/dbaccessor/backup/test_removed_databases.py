@@ -6,7 +6,7 @@ from contextlib import closing
 from clusters.loopback import Cluster
 from clusters.offline import hactl, json_output
 from dbaccessor.backup import removed_databases
-from dbaccessor.cli import entry_point, restores
+from dbaccessor.cli import entry_point
 from dbaccessor.state.store import Store
 from message_facts import has_facts
 
@@ -32,8 +32,8 @@ def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, cap
         plain.execute("CREATE TABLE t (n)")
     assert entry_point.main(["import", str(here), str(tmp_path / "plain"), "--put-aside"]) == 1
     assert has_facts(capsys.readouterr().err, "leases", "--partial")
-    confirmed = restores.Target(None, put_aside=True, force=False, partial=True)
-    assert "does not contain them: leases\n" in restores.import_file(here, tmp_path / "plain", "main", None, confirmed)
+    assert entry_point.main(["import", str(here), str(tmp_path / "plain"), "--put-aside", "--partial"]) == 0
+    assert "does not contain them: leases\n" in capsys.readouterr().out
 
     data = Store(here).data_dir
     assert removed_databases.listed_in(data) == ("controller", "main")
