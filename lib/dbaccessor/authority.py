@@ -159,7 +159,7 @@ def _now() -> datetime.datetime:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    standard_output.escape_unencodable()
+    standard_output.use_utf8()
     options = _parser().parse_args(arguments)
     try:
         print(_execute(options))

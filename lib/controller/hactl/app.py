@@ -69,7 +69,7 @@ app = typer.Typer(
 
 
 def run() -> None:
-    standard_output.escape_unencodable()
+    standard_output.use_utf8()
     os.umask(0o077)  # Recovered and restored data files must be accessible only to their owner.
     # Silence the API client's warnings: they are for programs that embed it, and hactl prints errors itself.
     logging.getLogger("controller.api").setLevel(logging.ERROR)

@@ -12,7 +12,7 @@ from dbaccessor.support.text import standard_output
 
 
 def main(arguments: list[str] | None = None) -> int:
-    standard_output.escape_unencodable()
+    standard_output.use_utf8()
     try:
         return _run(arguments)
     except errors.Refused as error:

@@ -231,7 +231,7 @@ class Worker:
     def backup(
         self, wanted: Sequence[str], listed: Collection[str], version: str, dqlite_version: str
     ) -> AsyncIterator[bytes]:
-        """Stream an archive of the `wanted` databases. `listed` names all the cluster's databases. Raises NotReady."""
+        """Stream an archive of the `wanted` databases, or of all if there are none. Raises NotReady."""
         identity = self.identity
         if identity is None:
             raise errors.NotReady("this member is not in a cluster")

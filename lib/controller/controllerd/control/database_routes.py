@@ -20,7 +20,7 @@ from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.aio.schema import quoted
 from dbaccessor.member.worker import Worker
-from dbaccessor.sql import statements
+from dbaccessor.sql import display, statements
 from dbaccessor.status import Status
 from dbaccessor.support import decoding
 
@@ -101,7 +101,7 @@ class DatabaseRoutes:
         result = await database.read(sql, params, deadline_seconds=retry.left(deadline))
         return {
             "columns": column_names(result.columns),
-            "rows": [[_json_value(v) for v in row] for row in result.rows[:limit]],
+            "rows": [[display.as_json(v) for v in row] for row in result.rows[:limit]],
             "truncated": len(result.rows) > limit,
         }
 
@@ -225,12 +225,3 @@ def _prepend(first: bytes, rest: Generator[bytes]) -> Iterator[bytes]:
     with contextlib.closing(rest):
         yield first
         yield from rest
-
-
-def _json_value(value: object) -> object:
-    """Return the value in a form that JSON can express. JSON has neither bytes nor infinities."""
-    if isinstance(value, bytes):
-        return {"blob": value.hex()}
-    if isinstance(value, float) and value in (float("inf"), float("-inf")):
-        return {"real": str(value)}
-    return value

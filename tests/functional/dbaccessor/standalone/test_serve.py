@@ -301,7 +301,7 @@ def test_sql_shows_the_users_tables_and_status_shows_old_data(serve, tmp_path, c
     (old / "segment").write_bytes(bytes(1 << 20))
 
     assert run("sql", ".tables") == "name\nt\nu\n"
-    assert run("sql", ".schema U") == "sql\nCREATE TABLE u (b)\n"
+    assert run("sql", ".schema U") == "CREATE TABLE u (b);\n"
     assert "no table or view matches v" in run("sql", ".schema v")
     assert "unknown command .dump" in run("sql", ".dump")
     assert f"old data, not in use: {old} (1.0 MiB)" in run("status")

@@ -36,7 +36,7 @@ def test_json_keeps_the_text_and_is_printable(capsys: pytest.CaptureFixture[str]
 
 def test_output_is_utf8_in_any_locale(monkeypatch):
     monkeypatch.setattr(sys, "stdout", stdout := io.TextIOWrapper(io.BytesIO(), "latin-1", write_through=True))
-    standard_output.escape_unencodable()
+    standard_output.use_utf8()
 
     output.print_lines("é表")
     output.show([Line("é表")])
