@@ -246,7 +246,9 @@ recover-cluster:
     force:
       type: boolean
       default: false
-      description: Recover even if another unit has a leader or newer data. That unit's newer data is then lost.
+      description: |
+        Recover even if another unit has a leader or newer data, which is then lost. This is also required for data from
+        another cluster, and for data that a later epoch has replaced, which must be the only directory in `from`.
   additionalProperties: false
 install-workers:
   description: |
