@@ -51,8 +51,8 @@ CHANGES = (
     ),
     Change(
         "a job runs as root",
-        "controller.jobs.processes:_NOBODY",
-        "0",
+        "controller.jobs.processes:_reserve_user",
+        "lambda job: 0",
         f"{_LAUNCHER}::test_job_has_no_privileges_and_nothing_of_controllerds_environment",
     ),
     Change(
