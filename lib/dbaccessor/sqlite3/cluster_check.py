@@ -13,6 +13,7 @@ from dbaccessor.sqlite3 import marker
 from dbaccessor.sqlite3.marker import Origin
 from dbaccessor.standalone import paths
 from dbaccessor.standalone.settings import Settings
+from dbaccessor.state.identity import dqlite_id_of
 from dbaccessor.state.reading import NewerFile, StateReader
 
 
@@ -39,6 +40,17 @@ def after_connecting(path: Path, current: Origin, directory: Path | None, has_ta
     # A marker that names no cluster is still evidence against an empty database in a directory that was created later.
     if recorded is None and directory is not None and _is_newer(directory, path) and not has_tables():
         raise _refusal(path, recorded, f"the database in {directory} is new and empty", directory)
+    # No marker names the cluster before the first run, but the file that was imported shows that it cannot be empty.
+    if recorded == marker.UNUSED and marker.size(imported := imported_path(path)) and not has_tables():
+        raise exceptions.OperationalError(
+            f"{imported} contains data, but the cluster's database is empty: check {_arguments(directory)}, or import"
+            " that file. To start with an empty database, move it elsewhere"
+        )
+
+
+def imported_path(path: Path) -> Path:
+    """Return where the operator is told to keep the local database after importing it."""
+    return path.with_name(f"{path.name}.imported")
 
 
 def find_origin(client: Client, directory: Path | None, wait_seconds: float) -> Origin:
@@ -46,11 +58,10 @@ def find_origin(client: Client, directory: Path | None, wait_seconds: float) -> 
     if directory is not None and (origin := _origin_of_directory(directory)) is not None:
         return origin
     connector = client.connector
-    if connector.dialer.caller.epoch is None:
-        client.call(lambda: connector.find_leader(deadline=time.monotonic() + wait_seconds))
+    leader = client.call(lambda: connector.find_leader(deadline=time.monotonic() + wait_seconds))
     epoch = connector.dialer.caller.epoch
     assert epoch is not None
-    return Origin(epoch.cluster_id)
+    return Origin(epoch.cluster_id, dqlite_id_of(leader))
 
 
 def _origin_of_directory(directory: Path) -> Origin | None:
@@ -78,8 +89,11 @@ def _is_newer(directory: Path, path: Path) -> bool:
 
 def _refusal(path: Path, recorded: Origin | None, problem: str, directory: Path | None) -> exceptions.OperationalError:
     cluster = "an existing cluster" if recorded is None else f"cluster {recorded.cluster_id}"
-    arguments = "`directory`, and that its volume is mounted" if directory else "`members` and `tls`"
     return exceptions.OperationalError(
-        f"{path} marks a database on {cluster}, but {problem}: check {arguments}. If you mean to use a different"
-        f" cluster, delete {path}"
+        f"{path} marks a database on {cluster}, but {problem}: check {_arguments(directory)}. If you mean to use a"
+        f" different cluster, delete {path}"
     )
+
+
+def _arguments(directory: Path | None) -> str:
+    return "`directory`, and that its volume is mounted" if directory else "`members` and `tls`"

@@ -45,7 +45,7 @@ _NOTE_TEXT: Final = (
 
 @dataclass(frozen=True)
 class Origin:
-    """The cluster that has a marker's database, and the Dqlite id of this machine's member, or 0 if there is none."""
+    """The cluster that has a marker's database, and the Dqlite id of this machine's member, or else of the leader."""
 
     cluster_id: str
     dqlite_id: int = 0

@@ -130,7 +130,8 @@ class RedirectedPath:
             how = f"(for a new cluster, run `{shlex.join(command)}` on one machine)"
         raise exceptions.OperationalError(
             f"{self._path} is a local database, which other processes would keep using instead of the cluster. If the"
-            f" cluster lacks its data, import it {how}. Then move the file away"
+            f" cluster lacks its data, import it {how}. Then move the file away, to"
+            f" {cluster_check.imported_path(self._path)}"
         )
 
     def _check_cluster(self, client: Client, query: Query, wait_seconds: float) -> None:

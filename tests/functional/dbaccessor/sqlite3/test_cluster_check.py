@@ -103,6 +103,25 @@ def test_a_marker_without_an_origin_adopts_a_cluster_unless_that_is_newer_and_em
     assert marker.read_origin(MARKER).cluster_id
 
 
+def test_the_first_run_after_an_import_is_refused_an_empty_database(empty):
+    with contextlib.closing(sqlite3.connect("app.db.imported")) as db:
+        db.execute("CREATE TABLE run (a)")
+    MARKER.touch()
+
+    for _ in range(2):
+        assert has_facts(str(run_program(**empty)), "app.db.imported", "empty")
+
+    dbaccessor.connect(**empty, autocommit=True).execute("CREATE TABLE run (a)")
+    assert run_program(**empty) == 1
+
+
+def test_a_client_follows_a_single_member_that_was_moved(empty):
+    assert run_program(**empty) == 1
+    marker.record_origin(MARKER, marker.Origin("0a1b", marker.read_origin(MARKER).dqlite_id))
+
+    assert run_program(**empty) == 2
+
+
 @pytest.mark.long
 def test_a_single_member_can_be_moved_but_not_swapped():
     assert run_program(directory="data", address=ADDRESS) == 1
