@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 import shutil
+import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from backup import s3
 
 _LOCK_SECONDS = 600
+_LISTING_SECONDS = 5.0
 
 
 @dataclass(frozen=True)
@@ -159,13 +161,29 @@ def _lock_directory() -> Iterator[None]:
 
 
 def local_files() -> list[Path]:
-    """Return the backups on this unit, including those that an operator has named. Manual and newer ones come first."""
+    """Return the backups that only this unit has, even if an operator named them. Manual and newer ones come first."""
 
     def rank(path: Path) -> tuple[bool, str]:
         name = names.parse(path.name)
         return name is None or not name.scheduled, path.name
 
-    return sorted(filter(Path.is_file, paths.BACKUPS.glob("[!.]*.tar*")), key=rank, reverse=True)
+    local = list(filter(Path.is_file, paths.BACKUPS.glob("[!.]*.tar*")))
+    in_s3 = _try_bucket_sizes() if local else {}
+    return sorted((path for path in local if in_s3.get(path.name) != path.stat().st_size), key=rank, reverse=True)
+
+
+def _try_bucket_sizes() -> dict[str, int]:
+    """Return the sizes of the files in the bucket, or none if it cannot be listed promptly."""
+    sizes = dict[str, int]()
+
+    def list_bucket() -> None:
+        with contextlib.suppress(Failure), _open_bucket() as bucket:
+            sizes.update(bucket.sizes() if bucket is not None else {})
+
+    thread = threading.Thread(target=list_bucket, daemon=True)
+    thread.start()
+    thread.join(_LISTING_SECONDS)
+    return dict(sizes)
 
 
 def _local_sizes() -> dict[str, int]:

@@ -26,8 +26,10 @@ from dbaccessor.support import decoding, files, transports
 
 log = logging.getLogger(__name__)
 
-# A file is refused unless this much space stays free, because the database stops if its disk fills up.
-RESERVED_BYTES = 1 << 30
+# A file is refused unless this much space stays free, because the database stops if its disk fills up. Snapshots and
+# the next backup need room in proportion to the data, whose size the backup shows.
+MIN_RESERVED_BYTES = 1 << 30
+_RESERVED_COPIES: Final = 4
 _PART_BYTES: Final = 1 << 20
 _SILENCE_SECONDS: Final = 30.0
 _LENGTH: Final = struct.Struct("<H")
@@ -77,8 +79,9 @@ class Receiver:
             raise Refused("the file name is not valid")
         if (path := self.directory / offer.name).exists():
             return _digest(path)
-        if shutil.disk_usage(self.directory).free - offer.size < RESERVED_BYTES:
-            raise Refused(f"less than {RESERVED_BYTES >> 20} MiB would remain free in {self.directory}")
+        reserved_bytes = max(MIN_RESERVED_BYTES, _RESERVED_COPIES * offer.size)
+        if shutil.disk_usage(self.directory).free - offer.size < reserved_bytes:
+            raise Refused(f"less than {reserved_bytes >> 20} MiB would remain free in {self.directory}")
         return None
 
     async def _store(self, stream: Stream, offer: Offer) -> str:

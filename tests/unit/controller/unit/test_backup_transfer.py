@@ -16,7 +16,7 @@ CONTENT = os.urandom((2 << 20) + 17)
 
 @pytest.fixture
 def directory(tmp_path, monkeypatch):
-    monkeypatch.setattr(backup_transfer, "RESERVED_BYTES", 0)
+    monkeypatch.setattr(backup_transfer, "MIN_RESERVED_BYTES", 0)
     (tmp_path / "source").write_bytes(CONTENT)
     (tmp_path / "backups").mkdir()
     return tmp_path / "backups"
@@ -67,7 +67,7 @@ def test_name_outside_the_backups_is_refused(directory, name):
 
 
 def test_file_that_could_fill_the_disk_is_refused(directory, monkeypatch):
-    monkeypatch.setattr(backup_transfer, "RESERVED_BYTES", 1 << 60)
+    monkeypatch.setattr(backup_transfer, "MIN_RESERVED_BYTES", 1 << 60)
 
     with pytest.raises(Refused, match="free"):
         transfer(directory)
