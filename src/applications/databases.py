@@ -27,6 +27,7 @@ import db_cluster
 import hook_facts
 import options
 import paths
+import workload
 from applications import client_relation, ownership, records, remembered
 from applications.ownership import Decision, Duplicate, Granted, Missing, Requester, Uncertain
 from controller.unit.database_records import Change, Credential, Record
@@ -264,13 +265,13 @@ def _assign_databases(
         if requests.requesters:
             remembered.write(charm, ownership.remember(missing, stored.values()))
         if accesses or has_had_databases:
-            is_listed = _list_credentials(accesses, entitled)
+            is_listed = _list_credentials(accesses, entitled, status)
     for relation, problem in problems.items():
         _report_problem(relation, problem, status)
     return is_listed and not problems
 
 
-def _list_credentials(accesses: Mapping[int, Access], entitled: Mapping[int, Record]) -> bool:
+def _list_credentials(accesses: Mapping[int, Access], entitled: Mapping[int, Record], status: HookStatus) -> bool:
     """Make the cluster accept only the credentials in `accesses`. Return False if a later hook must try again."""
     credentials = [
         Credential(grants.digest(access.database, access.authority), entitled.get(relation_id))
@@ -279,7 +280,10 @@ def _list_credentials(accesses: Mapping[int, Access], entitled: Mapping[int, Rec
     try:
         records.set_credentials(credentials)
     except Failure as error:
-        logger.info("leader: cannot update the cluster's list of credentials yet: %s", error)
+        problem = f"cannot update the list of valid credentials yet: {' '.join(str(error).split())}"
+        logger.info("leader: %s", problem)
+        if not _is_transient(error) and workload.restart_pending_seconds() is None:
+            status.add(ops.WaitingStatus(problem))
         return False
     return True
 

@@ -67,7 +67,7 @@ def apply(databases: Mapping[str, Path], manifest: Manifest, store: Store, from_
         return Outcome()
     names = f"these users can log in: {plain(', '.join(users), None)}" if users else "no user has a password"
     if not is_kept:
-        source = "the logins are the backup's, because no later data of its cluster is readable here"
+        source = "the logins are the backup's, because no readable data here is known to continue it"
         return Outcome(
             tuple(users), f"{source}; {names}; revoke again any access that was revoked after {manifest.made}"
         )
