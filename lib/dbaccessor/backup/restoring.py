@@ -208,7 +208,7 @@ def _target_same_cluster(into: Path, source: Identity, force: bool) -> Target:
     except CannotRecover as error:
         if error.__cause__ is not None:  # The directory itself is unusable, even for a new cluster.
             raise
-        raise CannotRecover(f"{error}; or add --new-cluster to create a separate cluster from this backup") from error
+        raise CannotRecover(f"{error}: to use this backup here anyway, add --new-cluster") from error
     stored = target.store.identity()
     if stored is None or stored.cluster_uuid != target.cluster_uuid:
         return target

@@ -127,7 +127,7 @@ class RedirectedPath:
             command = ["dbaccessor", "import", str(cluster.directory), str(self._path), "--member", cluster.local_id]
             command += ["--database", self._database] if self._database != DEFAULT_DATABASE else []
             command += ["--cluster", cluster.cluster_name] if cluster.cluster_name != DEFAULT_CLUSTER else []
-            how = f"(for a new cluster, run `{shlex.join(command)}` on one machine)"
+            how = f"(for a new cluster, run `{shlex.join(command)}`, unless you have done so on another machine)"
         raise exceptions.OperationalError(
             f"{self._path} is a local database, which other processes would keep using instead of the cluster. If the"
             f" cluster lacks its data, import it {how}. Then move the file away, to"

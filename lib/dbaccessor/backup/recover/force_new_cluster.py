@@ -89,8 +89,7 @@ def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = No
     target_uuid = cluster_uuid or (chosen.cluster_uuid if chosen is not None else "") or configured_uuid
     if configured_uuid and configured_uuid != target_uuid:
         raise CannotRecover(
-            f"the configuration in {into} is for cluster {configured_uuid}, but the data belongs to {target_uuid}:"
-            " this member would put the data aside"
+            f"the configuration in {into} is for cluster {configured_uuid}, but the data belongs to {target_uuid}"
         )
     controller_id = next((c.controller_id for c in (configuration, stored, chosen) if c is not None), "")
     if not controller_id or not target_uuid:
