@@ -19,7 +19,11 @@ highlight_language = "none"
 
 default_role = "literal"  # Docstrings put code in single backticks, as Markdown does.
 autodoc_member_order = "bysource"
-autodoc_default_options = {"members": True, "undoc-members": True}
+autodoc_default_options = {
+    "members": True,
+    "undoc-members": True,
+    "exclude-members": "give_leadership_away",  # An alias.
+}
 autodoc_preserve_defaults = True
 add_module_names = False
 toc_object_entries_show_parents = "hide"

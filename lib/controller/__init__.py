@@ -8,7 +8,7 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING
 
-from dbaccessor import __version__, compatibility
+from dbaccessor import __version__
 
 if TYPE_CHECKING:
     from controller.domain.models.model import Model
@@ -22,7 +22,7 @@ _MODULES = {"Databases": "controller.node", "Model": "controller.domain.models.m
 def _load(name: str) -> object:
     """Load each name on its first use, because hooks, agents and jobs import this package too."""
     if name not in _MODULES:
-        return compatibility.moved_module(__name__, name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(importlib.import_module(_MODULES[name]), name)
 
 

@@ -9,8 +9,6 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING
 
-from dbaccessor import compatibility
-
 if TYPE_CHECKING:
     from dbaccessor.accessor import DbAccessor
     from dbaccessor.client.aio.batch_writer import Batch
@@ -87,10 +85,8 @@ _DEFINING_MODULES = {
     "read_barrier": "dbaccessor.client.local_reads.freshness",
 }
 
-# A program may use these documented modules without importing them, because earlier releases loaded them anyway.
+# A program may use these documented modules after a plain `import dbaccessor`.
 _MODULES = ("accessor", "authority", "conf", "dbapi", "errors", "ownconf", "process", "schema", "sqlite3")
-
-compatibility.install()
 
 
 def _load(name: str) -> object:
@@ -98,7 +94,7 @@ def _load(name: str) -> object:
     if name in _MODULES:
         return importlib.import_module(f"{__name__}.{name}")
     if name not in __all__:
-        return compatibility.moved_module(__name__, name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(importlib.import_module(_DEFINING_MODULES.get(name, "dbaccessor.errors")), name)
 
 

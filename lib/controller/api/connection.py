@@ -218,6 +218,3 @@ def _close_reason(error: websockets.ConnectionClosed) -> str:
     if error.rcvd is None:
         return "the connection was lost" if error.sent is None else f"it stopped responding ({error.sent.reason})"
     return f"it closed the connection: {error.rcvd.reason or error.rcvd.code}"
-
-
-Over = ConnectionEnded  # The class's name in 0.2.0 and earlier.

@@ -16,8 +16,6 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 _LIMIT_SECONDS = 60.0
 _NO_PLUGINS = 3
-# This module's released name. After a rollback, controllerd runs the older release's files until it restarts.
-_MODULE = "controller.packages.importcheck"
 
 
 async def check(folder: Path, running: Path | None = None, *, needs_plugins: bool) -> None:
@@ -35,7 +33,7 @@ async def _problems(directory: Path) -> list[str] | None:
     devnull = asyncio.subprocess.DEVNULL
     pipe = asyncio.subprocess.PIPE
     # Manifolds are guaranteed to run as root, and may rely on that at import time.
-    command = confinement.outside((sys.executable, "-P", "-m", _MODULE, str(directory)), _LIMIT_SECONDS)
+    command = confinement.outside((sys.executable, "-P", "-m", __name__, str(directory)), _LIMIT_SECONDS)
     process = await asyncio.create_subprocess_exec(*command, stdin=devnull, stdout=pipe, stderr=devnull)
     try:
         async with asyncio.timeout(_LIMIT_SECONDS):

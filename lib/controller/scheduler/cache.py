@@ -30,7 +30,6 @@ _RUNTIME: Final = (
     "controller/__init__.py",
     "controller/jobs/*.py",
     "dbaccessor/__init__.py",
-    "dbaccessor/compatibility.py",
     "dbaccessor/errors.py",
     "dbaccessor/timing.py",
     "dbaccessor/support/**/*.py",

@@ -17,7 +17,7 @@ from dbaccessor.dqlite.protocol.results import Result, TypedResult
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 
-log = logging.getLogger("dbaccessor.dbapi.extensions")  # Programs may have configured the logger by this name.
+log = logging.getLogger(__name__)
 
 
 class Functions:

@@ -10,7 +10,7 @@ from dbaccessor.client.transaction_state import Policy, TransactionState
 from dbaccessor.dbapi.rules import CHANGES_ROWS, LEGACY_TRANSACTION_CONTROL, Many, Rules
 from dbaccessor.sql.statements import Kind, Statement
 
-log = logging.getLogger("dbaccessor.dbapi.connection")  # Programs may have configured the logger by this name.
+log = logging.getLogger(__name__)
 
 _LOST_WORK: Final = (
     "a transaction ended without commit(), so %s was rolled back, although sqlite3 would have committed it: call"

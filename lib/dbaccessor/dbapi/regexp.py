@@ -14,7 +14,7 @@ from dbaccessor.dbapi.rewriting import Edit
 from dbaccessor.sql.tokens import Token
 from dbaccessor.support import interruptions
 
-log = logging.getLogger("dbaccessor.dbapi.extensions")
+log = logging.getLogger(__name__)
 
 # The SQL comments in the edits let `rewriting.original_name` distinguish them from the program's own text.
 

@@ -12,7 +12,7 @@ from dbaccessor.dbapi.rules import Rules
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import internal_tables, tokens
 
-log = logging.getLogger("dbaccessor.dbapi.stand_in.connection")  # Programs may have configured it by this name.
+log = logging.getLogger(__name__)
 
 _MAX_CHARACTERS: Final = 200
 _PRAGMAS_AS_QUERIES: Final = {

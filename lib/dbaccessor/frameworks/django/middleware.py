@@ -20,6 +20,3 @@ def read_barrier(get_response: Callable[[Any], Any]) -> Callable[[Any], Any]:
             return await get_response(request)
 
     return respond_async if iscoroutinefunction(get_response) else freshness.read_barrier()(get_response)
-
-
-one_proof = read_barrier  # The name in 0.4.0, which users' settings still refer to.

@@ -11,7 +11,7 @@ STORY = """
 import asyncio, contextlib, sys, time
 from pathlib import Path
 from clusters.apiserver import Served
-from controller.api.connection import Over
+from controller.api.connection import ConnectionEnded
 from system.private_network import address
 
 async def play(folder):
@@ -23,7 +23,7 @@ async def play(folder):
     began = time.monotonic()
 
     async def ask():
-        with contextlib.suppress(Over):
+        with contextlib.suppress(ConnectionEnded):
             await asking.call("Admin", 3, "Login", deadline_seconds=60)
 
     async def until_over(connection):
