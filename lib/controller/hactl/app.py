@@ -24,6 +24,7 @@ from controller.hactl.verbs import (
     machines,
     models,
     recover,
+    restore,
     spaces,
     sql,
     status,
@@ -111,7 +112,7 @@ VERBS: dict[str, tuple[Callable[..., None], ...]] = {
         jobs.move_job,
         jobs.job_config,
     ),
-    "Data": (sql.sql, backup.backup, backup.restore, recover.recover),
+    "Data": (sql.sql, backup.backup, restore.restore, recover.recover),
     "Models and machines": (
         *(models.models, models.add_model, models.destroy_model),
         *(machines.machines, machines.add_machine, machines.enrol_machine, machines.remove_machine),

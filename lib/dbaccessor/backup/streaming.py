@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import functools
 import hashlib
-import os
 import secrets
 import shutil
 import sqlite3
@@ -19,7 +18,7 @@ from typing import IO
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, checking, earlier_file, live_data, log_content
+from dbaccessor.backup import archive, live_data, log_content, new_file
 from dbaccessor.backup.archive import BadArchive, Entry, Manifest
 from dbaccessor.backup.log_content import Content
 from dbaccessor.backup.progress import Progress
@@ -30,7 +29,6 @@ from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.workarounds import data_copy
 from dbaccessor.network.dial import Dialer
 from dbaccessor.sql import statements
-from dbaccessor.support import files
 
 _MARK_SECONDS = 10.0
 _MAX_RETRIES = 2
@@ -110,24 +108,14 @@ async def to_file(file: Path, parts: AsyncIterator[bytes]) -> Manifest:
 
     Raises OSError, BadArchive, or what reading `parts` raises.
     """
-    earlier_file.refuse_database(file)
-    with files.replacing(file) as out:
+    with new_file.replacing(file) as out:
         with ThreadPoolExecutor(1) as thread:  # Write one part while the next is being read and hashed.
-            writing = thread.submit(out.flush)
+            writing = thread.submit(out.append, b"")
             async for part in parts:
                 await asyncio.wrap_future(writing)
-                writing = thread.submit(_append, out, part)
+                writing = thread.submit(out.append, part)
             await asyncio.wrap_future(writing)
-        await asyncio.to_thread(os.fsync, out.fileno())  # Otherwise the fsync in `replacing` would block the loop.
-        manifest = await asyncio.to_thread(checking.check, Path(out.name), file.parent)
-        await asyncio.to_thread(earlier_file.keep_if_of_another_cluster, file, manifest)
-        return manifest
-
-
-def _append(file: IO[bytes], part: bytes) -> None:
-    file.write(part)
-    file.flush()
-    files.begin_writing(file.fileno())
+        return await asyncio.to_thread(out.finish)
 
 
 async def _capture_with_retries(

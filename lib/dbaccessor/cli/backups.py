@@ -6,12 +6,10 @@ import asyncio
 import contextlib
 import dataclasses
 import datetime
-import errno
-import signal
 import sqlite3
 import sys
 from collections import defaultdict
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator
 from pathlib import Path
 from typing import cast
 
@@ -20,7 +18,6 @@ import msgspec
 from dbaccessor import __version__, errors
 from dbaccessor.backup import (
     archive,
-    checking,
     pipes,
     progress,
     removed_databases,
@@ -33,7 +30,7 @@ from dbaccessor.backup import (
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import force_new_cluster
-from dbaccessor.cli import interrupts
+from dbaccessor.cli import backup_files, interrupts
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.connectors import OutsideConnector
@@ -49,7 +46,7 @@ from dbaccessor.support.sanitize import plain
 
 def back_up(directory: Path, file: Path) -> None:
     """Write a backup into a file or a stream."""
-    with _writing(file) as path:
+    with backup_files.writing(file) as path:
         manifest = _create_backup(directory, path)
     _record_backup_time(directory)
     _report(file, f"contains the databases {_names(manifest)} and has been verified")
@@ -62,7 +59,7 @@ def back_up_into(directory: Path, folder: Path, keep: int) -> None:
             f"{folder} would be lost along with the member's data: choose a directory outside {directory}"
         )
     start_time = datetime.datetime.now(datetime.UTC)
-    with _sigterm_as_interrupt(), work_folder.inside(folder) as work_dir:
+    with interrupts.including_sigterm(), work_folder.inside(folder) as work_dir:
         manifest = _create_backup(directory, work_dir / "backup.tar")
         file = folder / retention.file_name(start_time, manifest)
         interrupts.defer()
@@ -81,8 +78,7 @@ def back_up_into(directory: Path, folder: Path, keep: int) -> None:
 
 
 def check(file: Path) -> None:
-    with _sigterm_as_interrupt(), pipes.reading(file) as path, progress.on_terminal("checking the backup"):
-        manifest = checking.check(path)
+    manifest = backup_files.check(file)
     print(f"{pipes.input_name(file)} is intact and contains the databases {_names(manifest)}")
     if warning := removed_databases.left_out(manifest):
         print(warning)
@@ -93,7 +89,7 @@ def export(source: Path, file: Path, database: str) -> None:
     if not (pipes.is_stream(source) or source.exists()):
         raise errors.Refused(f"{source} does not exist: specify a member's state directory or a backup")
     _refuse_earlier_database(file)
-    with _writing(file) as path, work_folder.inside(path.parent) as work_dir:
+    with backup_files.writing(file) as path, work_folder.inside(path.parent) as work_dir:
         if source.is_dir():
             _create_backup(source, work_dir / "backup.tar", database)
             source = work_dir / "backup.tar"
@@ -130,31 +126,8 @@ def _unpack_plain(backup: Path, database: str, work_dir: Path, file: Path) -> Ma
     return manifest
 
 
-@contextlib.contextmanager
-def _writing(file: Path) -> Iterator[Path]:
-    """Wrap `pipes.writing`, so that an interruption reports what happened to the file."""
-    if pipes.is_stream(file):
-        interrupts.describe(lambda: "the output may be incomplete, so do not use it")
-    else:
-        before = files.stamp(file)
-        interrupts.describe(lambda: interrupts.UNCHANGED if files.stamp(file) == before else f"{file} was written")
-    with _sigterm_as_interrupt(), pipes.writing(file) as path:
-        yield path
-
-
-@contextlib.contextmanager
-def _sigterm_as_interrupt() -> Iterator[None]:
-    """Treat SIGTERM like Ctrl-C, so that a backup stopped by its scheduler deletes its temporary files."""
-    with contextlib.ExitStack() as stack:
-        with contextlib.suppress(ValueError):  # Only the main thread handles signals.
-            previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
-            stack.callback(signal.signal, signal.SIGTERM, previous_handler)
-        yield
-
-
 def _report(file: Path, message: str) -> None:
-    """Print a message about the output. For a stream it goes to stderr, because the stream may be stdout."""
-    print(f"{pipes.output_name(file)} {message}", file=sys.stderr if pipes.is_stream(file) else sys.stdout)
+    print(f"{pipes.output_name(file)} {message}", file=backup_files.message_stream(file))
 
 
 def _names(manifest: Manifest) -> str:
@@ -173,20 +146,13 @@ def _record_backup_time(directory: Path) -> None:
 
 def _create_backup(directory: Path, file: Path, only: str | None = None) -> Manifest:
     try:
-        with progress.on_terminal("waiting for the leader") as indicator:
+        with backup_files.refusing_full_disk(file), progress.on_terminal("waiting for the leader") as indicator:
             return asyncio.run(_download(directory, file, only, indicator))
     except errors.NotReady as error:
         if directory_lock.is_owned(directory):
             raise
         remedy = "start its program, or run `dbaccessor serve`"
         raise errors.NotReady(f"the member in {directory} is not running: {remedy} ({error})") from error
-    except OSError as error:
-        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
-            raise
-        remedy = "the backup needs twice its own size in free space, so that it can be verified"
-        raise errors.Refused(
-            f"no backup was made because the disk that holds {file.parent} is full: {remedy}"
-        ) from error
 
 
 def _connector(directory: Path) -> OutsideConnector:

@@ -54,6 +54,16 @@ def reported() -> Iterator[None]:
             signal.signal(signal.SIGINT, previous_handler)
 
 
+@contextlib.contextmanager
+def including_sigterm() -> Iterator[None]:
+    """Treat SIGTERM like Ctrl-C, so that a command stopped by its scheduler deletes its temporary files."""
+    with contextlib.ExitStack() as stack:
+        with contextlib.suppress(ValueError):  # Only the main thread handles signals.
+            previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
+            stack.callback(signal.signal, signal.SIGTERM, previous_handler)
+        yield
+
+
 def defer() -> None:
     """Let the command continue after the first Ctrl-C. Call this just before a change that takes only seconds."""
     for command in _running:

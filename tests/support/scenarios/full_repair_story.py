@@ -48,7 +48,7 @@ def main(folder: Path, sizes: list[int]) -> None:
         old.write_text("the backup of yesterday")
         leave_free(small / "filler", 8 << 10)
         refused = hactl(*asked, old, *wanted)
-        assert (refused.returncode, "was not written" in refused.stderr) == (1, True), refused.stderr
+        assert (refused.returncode, "is full" in refused.stderr) == (1, True), refused.stderr
         assert old.read_text() == "the backup of yesterday"
         assert not [p for p in small.iterdir() if p.name.startswith((".yesterday", ".hactl"))]
         (small / "filler").unlink()

@@ -11,7 +11,7 @@ import typer
 from controller.domain.history import events
 from controller.hactl import output, unit_service
 from controller.hactl.output import Format, FormatOption
-from controller.hactl.verbs import backup
+from controller.hactl.verbs import restore
 from controller.unit import old_storage, unix_http
 from controller.unit.failure import REFUSED, Failure
 
@@ -41,7 +41,7 @@ def recover(
     salvage: Annotated[
         bool, typer.Option(help="Also consider damaged directories, using the data in their intact files.")
     ] = False,
-    force: backup.ForceOption = False,
+    force: restore.ForceOption = False,
     format: FormatOption = Format.TEXT,
 ) -> None:
     """Recover a single-member cluster from the newest data.
@@ -66,7 +66,7 @@ def recover(
     from dbaccessor.cli import recovery
 
     paths = list(dict.fromkeys(directories or [context.obj]))
-    backup.require_access(paths)
+    restore.require_access(paths)
     request = recovery.Request(paths, use, into, salvage=salvage, force=force)
     try:
         result = recovery.apply(request, unit_service.stopped, _record) if apply else recovery.plan(request)
@@ -80,7 +80,7 @@ def recover(
             entry["unused"] = not apply and not candidate.log.damage and unused_data.is_unused(candidate.data_dir)
         output.print_json(document)
     else:
-        output.show(recovery.lines(result, unit_service.next_step, backup.UNKNOWN_INSTANCES))
+        output.show(recovery.lines(result, unit_service.next_step, restore.UNKNOWN_INSTANCES))
     if result.plan.refusal:
         raise typer.Exit(REFUSED)
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import json
+import os
 import sqlite3
 import subprocess
 import sys
@@ -18,9 +20,9 @@ import pytest
 from typer.testing import CliRunner
 
 from controller.hactl.app import app
-from controller.hactl.verbs import backup
+from controller.hactl.verbs import backup, restore
 from controller.unit import unix_http
-from dbaccessor.backup import archive
+from dbaccessor.backup import archive, checking
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.state.reading import JOURNAL, MEMBERS
 from dbaccessor.state.store import Store
@@ -69,6 +71,46 @@ def test_stalled_backup_is_reported_as_ended_early(short: Path, tmp_path: Path, 
 
     assert done.exit_code == 1
     assert has_facts(done.output, "no backup", "cut short", "journalctl -u ha-controller")
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_sigterm_keeps_the_earlier_backup_and_leaves_no_partial_file(short: Path, tmp_path: Path):
+    (file := tmp_path / "b.tar").write_text("earlier")
+    is_sending = threading.Event()
+    is_over = threading.Event()
+
+    def parts() -> Iterator[bytes]:
+        yield bytes(512)
+        is_sending.set()
+        is_over.wait(60)
+
+    routes = {("POST", "/backup"): lambda _: (200, "application/x-tar", parts())}
+    command = [sys.executable, "-m", "controller.cli", "--state-dir", str(short), "backup", str(file)]
+    with (
+        unix_http.serving(short / unix_http.CONTROL, routes),
+        subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process,
+    ):
+        assert is_sending.wait(60)
+        process.terminate()
+        _, message = process.communicate(timeout=60)
+        is_over.set()
+
+    assert (process.returncode, has_facts(message, "interrupted", "nothing was changed")) == (1, True), message
+    assert list(tmp_path.iterdir()) == [file]
+    assert file.read_text() == "earlier"
+
+
+def test_backup_on_a_full_disk_says_how_much_space_it_needs(short: Path, tmp_path: Path, monkeypatch):
+    def fail(*_: object) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(checking, "check", fail)
+    routes = {("POST", "/backup"): lambda _: (200, "application/x-tar", iter([bytes(512)]))}
+
+    with unix_http.serving(short / unix_http.CONTROL, routes):
+        done = CliRunner().invoke(app, ["--state-dir", str(short), "backup", str(tmp_path / "b.tar")])
+
+    assert (done.exit_code, has_facts(done.output, str(tmp_path), "is full", "twice")) == (1, True), done.output
     assert list(tmp_path.iterdir()) == []
 
 
@@ -133,7 +175,7 @@ def test_dry_run_warns_about_instances_if_the_backup_has_models(tmp_path: Path, 
     done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state"), "--dry-run"])
 
     assert done.exit_code == 0, done.output
-    assert (backup.UNKNOWN_INSTANCES in done.output) == warns
+    assert (restore.UNKNOWN_INSTANCES in done.output) == warns
 
 
 def test_dry_run_names_the_leaders_databases_that_the_backup_lacks(short: Path, tmp_path: Path):
