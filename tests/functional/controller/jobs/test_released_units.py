@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from message_facts import has_facts
 from system import private_network
 
 RELEASED = Path(__file__).parents[3] / "golden" / "released-data"
@@ -23,7 +24,7 @@ VALUES = [(1, "café ☕ 漢字", 0.1, "X'00FF'"), (2, None, -1e308, "NULL"), (2
 
 # The samples have no private keys, so each unit gets a new certificate.
 START = """
-import gzip, pathlib, subprocess, sys
+import gzip, pathlib, re, subprocess, sys
 from clusters import hactl, offline
 from clusters.cut_cluster import CutCluster
 from controller.unit import old_storage
@@ -34,6 +35,9 @@ def ask(path, **body):
     status, answer = cluster.request(0, "POST" if body else "GET", path, 25, body or None)
     assert status == 200, answer
     return answer
+
+def show(subcommand):
+    return hactl.run(cluster.state_dir(0), subcommand).stdout
 
 def rows(name, sql):
     return [tuple(row) for row in ask("/sql", namespace=name, sql=sql)["rows"]]
@@ -73,8 +77,47 @@ with job_files.open_folder() as root, CutCluster(root, prefix="10.77.0") as clus
         assert recovered.returncode == 0, recovered
     cluster.start(*numbers)
     cluster.wait(lambda: cluster.serving(*numbers), "all serve")
-    cluster.wait(lambda: "up to date" in hactl.run(cluster.state_dir(0), "workers").stdout, "the workers are loaded")
+    cluster.wait(lambda: re.search("up to date|failed: plugin census", show("workers")), "the workers are loaded")
     cluster.wait(lambda: cluster.status(0).get("workers", {}).get("ready"), "the workers are ready")
+"""
+# This reads what the samples of 0.1.0 to 0.4.0 have, where a later one only adds to an earlier one.
+FIRST_FORMATS = """
+    wheels = ask("/workers")["installed"]["wheels"] + ask("/jobs/packages")["packages"]
+    jobs = ask("/jobs", name="")["jobs"]
+    found = {
+        "released": values("controller"),
+        "machines": [len(ask("/machines", model=model)["machines"]) for model in ("controller", "prod")],
+        "spaces": [space["name"] for space in ask("/spaces")["spaces"]],
+        "settings": dict(rows("controller", "SELECT key, value FROM controller_config")),
+        "users": {user["name"]: user["state"] for user in ask("/users")["users"]},
+        "history": [text for (text,) in rows("controller", "SELECT text FROM controller_event")],
+        "packages": {wheel["name"]: wheel["sha256"][:16] for wheel in wheels},
+        "jobs": {(job["name"], job["model"]): (job["schedule"], job["state"] == "paused") for job in jobs},
+    }
+    if "census" in found["packages"]:
+        cluster.wait(lambda: "No module named 'controller.models'" in show("status"), "its import error is reported")
+    if jobs:
+        hactl.ask(cluster.state_dir(0), "run-job", "tally", "--wait")
+        found["tally"] = rows("job-tally", "SELECT slot, word, size, token_length FROM tally")
+"""
+# The `census` wheel imports `controller.models.model`, which no longer exists. The operator installs a corrected one.
+OUTDATED_IMPORT = """
+    import zipfile
+
+    cluster.wait(lambda: "census" in show("status"), "the status reports the plugin")
+    hactl.ask(cluster.state_dir(0), "add-model", "staging")
+    found = {
+        "status": show("status"),
+        "stored": rows("controller", "SELECT hex(content) FROM controller_wheel"),
+        "models": [name for (name,) in rows("controller", "SELECT name FROM model")],
+    }
+    name = "census-1-py3-none-any.whl"
+    with zipfile.ZipFile(folder.parent / "format-3" / name) as old, zipfile.ZipFile(root / name, "w") as new:
+        for file in old.namelist():
+            new.writestr(file, old.read(file).replace(b"controller.models.model", b"controller"))
+    hactl.ask(cluster.state_dir(0), "install-workers", str(root / name))
+    cluster.wait(lambda: "up to date" in show("workers"), "the corrected wheel is loaded")
+    cluster.wait(lambda: "census" not in show("status"), "the status no longer reports the plugin")
 """
 # This reads what the samples of 0.5.0 and 0.6.0 share.
 MODELS_AND_JOBS = """
@@ -110,10 +153,10 @@ RECORDS_AND_LINGER = """
 """
 # The sample of 0.7.0 is from another cluster, which was restored from an older backup.
 AFTER_A_RESTORE = """
-    cluster.wait(lambda: "cut off" in hactl.run(cluster.state_dir(0), "status").stdout, "the status reports the run")
+    cluster.wait(lambda: "cut off" in show("status"), "the status reports the run")
     records = ask("/databases/records")["records"]
     found = {
-        "status": hactl.run(cluster.state_dir(0), "status").stdout,
+        "status": show("status"),
         "databases": [name for (name,) in rows("controller", "SELECT namespace FROM namespace_list")],
         "records": {record["name"]: (record["state"], record["owner"], record["request"]) for record in records},
         "notes": {record["name"]: record["note"] for record in records},
@@ -173,6 +216,39 @@ def play(further_steps, folder, source, packages, hosts):
 
 def outcomes(found, job):
     return [(run["slot"], run["outcome"]) for run in found["runs"][job]]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", [1, 2, 3, 4], ids="format-{}".format)
+def test_units_from_0_1_0_to_0_4_0_keep_all_their_data(number):
+    packages = {name: PACKAGES[name] for name, first in (("census", 3), ("tally", 4)) if number >= first}
+
+    found = run_scenario(FIRST_FORMATS, f"format-{number}", "disks", packages, hosts=(10, 11, 12))
+
+    assert found["released"] == VALUES
+    assert "agents" in found["spaces"]
+    assert "local-provider" in found["settings"]
+    assert found["machines"] == [0 if number == 1 else 1, 2]
+    assert found["packages"] == packages
+    if number >= 2:
+        assert found["users"] == USERS
+    if number >= 3:
+        assert {"add model prod", "disable user bob"} <= set(found["history"])
+    if number == 4:
+        assert found["jobs"] == {key: job for key, job in JOBS.items() if key[0] in ("sweep", "tally")}
+        assert [slot for slot, *_ in found["tally"][:2]] == [f"2026-12-29 18:0{n}:00+00:00" for n in (0, 1)]
+        assert {row[1:] for row in found["tally"]} == {("café", 20, 17)}
+
+
+@pytest.mark.long
+def test_a_wheel_that_imports_a_removed_module_stays_stored_and_is_reported_until_it_is_corrected():
+    wheel = RELEASED / "format-3" / "census-1-py3-none-any.whl"
+
+    found = run_scenario(OUTDATED_IMPORT, "format-4", "backup", ["census", "tally"], hosts=(10, 11, 12))
+
+    assert has_facts(found["status"], "census", "No module named 'controller.models'")
+    assert found["stored"] == [(wheel.read_bytes().hex().upper(),)]
+    assert "staging" in found["models"]
 
 
 @pytest.mark.long
