@@ -214,6 +214,11 @@ def play(further_steps, folder, source, packages, hosts):
     return found
 
 
+def relation_users(source, *names):
+    """Return the users of related applications. A restore into a new cluster leaves it to the charm to add them."""
+    return {f"{name}@relation": "registered" for name in names if source == "disks"}
+
+
 def outcomes(found, job):
     return [(run["slot"], run["outcome"]) for run in found["runs"][job]]
 
@@ -259,7 +264,7 @@ def test_units_from_0_5_0_keep_all_their_data(source):
     assert found["released"] == {"controller": VALUES, "app-shop": VALUES}
     assert found["owners"] == [("app-shop", "shop")]
     assert found["grants"] == ({"app-shop": 64} if source == "disks" else {})
-    assert found["users"] == USERS | {"shop-1-63255852@relation": "registered"}
+    assert found["users"] == USERS | relation_users(source, "shop-1-63255852")
     assert len(found["history"]) >= 38
     assert found["jobs"] == JOBS
     assert outcomes(found, "post")[:3] == [
@@ -295,7 +300,7 @@ def test_units_from_0_6_0_keep_all_their_data(source, minutes, lingered):
         "app-shop.20261231t234305": ("dropped", ""),
     }
     assert found["grants"] == (dict.fromkeys(owned, 64) if source == "disks" else {})
-    assert found["users"] == USERS | {f"{name}@relation": "registered" for name in related}
+    assert found["users"] == USERS | relation_users(source, *related)
     assert len(found["history"]) >= 49
     assert [kind for kind, _ in found["history"]].count("database") == 6
     assert found["jobs"] == JOBS | {("linger", ""): ("0 4 1 1 * UTC", False)}
@@ -330,7 +335,7 @@ def test_units_from_0_7_0_keep_all_their_data(source):
     }
     assert owned in found["notes"][dropped]
     assert found["grants"] == ([owned] if source == "disks" else [])
-    assert sorted(found["users"]) == ["admin", "blog-2-c6c24dd8@relation", "shop-1-5aea3937@relation"]
+    assert sorted(found["users"]) == ["admin", *relation_users(source, "blog-2-c6c24dd8", "shop-1-5aea3937")]
     assert len(found["history"]) >= 31
     assert found["packages"] == packages == {"cutoff": "3daa2310e0cfc10a"}
     assert found["jobs"] == {"cutoff": "0 4 1 1 * UTC"}
