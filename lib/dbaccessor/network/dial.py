@@ -258,13 +258,13 @@ class Dialer:
                 if reuse is not None and (connection := reuse._detach(controller_of(name))) is not None:
                     try:
                         answer = await self._greet(connection, hello)
+                    except RefusedByPeer:
+                        raise
                     except (OSError, EOFError):
                         connection.abort()  # A busy or restarted controller closed it, but may accept a new one.
                 if connection is None or answer is None:
                     connection = await self._open(address, controller_of(name))
                     answer = await self._greet(connection, hello)
-                if not answer.accepted:
-                    raise RefusedByPeer(f"{name} refused the connection: {answer.reason}", answer)
         except BaseException as error:
             if connection is not None:
                 connection.endpoint.avoid()
@@ -295,18 +295,28 @@ class Dialer:
         return _Connection((reader, writer), peer, endpoint, contexts, time.monotonic())
 
     async def _greet(self, connection: _Connection, hello: Hello) -> Answer:
-        (reader, writer), peer = connection.streams, connection.peer
+        reader, writer = connection.streams
         writer.write(self.encode(hello))
         await writer.drain()
-        answer = handshake.decode(Answer, await _read_frame(reader))
+        return self.check_answer(hello, await _read_frame(reader), writer.get_extra_info("socket"), connection.peer)
+
+    def check_answer(self, hello: Hello, body: bytes, stream: socket.socket, peer: tls_contexts.Peer | None) -> Answer:
+        """Parse the response to `hello`, and pass it to `on_answer`. Raises OSError if `stream` must not be used.
+
+        Every caller's handshake ends here, whatever does its I/O. A refused "identity" Hello is left to the caller.
+        """
+        answer = handshake.decode(Answer, body)
         if peer is not None and answer.controller_id not in ("", peer.controller_id):
             claim = f"it claims to be member {answer.controller_id}"
             raise handshake.WrongPeer(f"{claim}, but presented the certificate of {peer}")
-        self.check_user(writer.get_extra_info("socket"), answer)
-        self.note(answer, peer)
+        self._check_user(stream, answer)
+        self._note(answer, peer)
+        if hello.purpose != "identity" and not answer.accepted:
+            address = self.book.describe(self.address_of(hello.target))
+            raise RefusedByPeer(f"{hello.target} at {address} refused the connection: {answer.reason}", answer)
         return answer
 
-    def check_user(self, stream: socket.socket, answer: Answer) -> None:
+    def _check_user(self, stream: socket.socket, answer: Answer) -> None:
         """Raise ConnectionError if TLS is off and another user's program has accepted this connection.
 
         Such a program would receive the rows, or could announce a newer epoch. A client running as root may connect to
@@ -316,7 +326,7 @@ class Dialer:
         if answer.accepted and not is_exempt and not peer_user.is_trusted(stream):
             raise ConnectionError("it closed the connection, or is running as another user")
 
-    def note(self, answer: Answer, peer: tls_contexts.Peer | None = None) -> None:
+    def _note(self, answer: Answer, peer: tls_contexts.Peer | None) -> None:
         """Pass the response to `on_answer`. Raises DialError if the response cannot be trusted."""
         # A newer epoch would make this node give up its data. A removed controller must not be able to cause that.
         if peer is not None and peer.retired and newer_epoch(self.caller.epoch, answer.superseded or answer.epoch):

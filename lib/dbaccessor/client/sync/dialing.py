@@ -7,7 +7,7 @@ import socket
 
 from dbaccessor.network import dial, handshake, lookup
 from dbaccessor.network.dial import Caller, Dialer, DialError, RefusedByPeer
-from dbaccessor.network.handshake import Answer, Hello, Purpose
+from dbaccessor.network.handshake import Hello, Purpose
 from dbaccessor.network.lookup import Endpoint
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.identity import controller_of
@@ -27,14 +27,14 @@ def open_socket(
             with contextlib.suppress(OSError, EOFError):
                 return _open(dialer, endpoint, hello)
         return _open(dialer, targets[-1], hello)
-    except RefusedByPeer as error:
-        raise RefusedByPeer(f"{name} at {address}: {error}", error.answer) from None
+    except RefusedByPeer:
+        raise
     except (OSError, EOFError, BadCredentials) as error:
         raise DialError(f"{name} at {address}: {dial.describe(error)}") from error
 
 
 def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
-    stream = None
+    stream = peer = None
     try:
         stream = socket.create_connection(endpoint.pair, dialer.timing.connect_seconds)
         dial.prepare(stream)
@@ -43,12 +43,11 @@ def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
         if dialer.keyring is not None:
             contexts = dialer.keyring.current()
             stream = contexts.client.wrap_socket(stream)
-            handshake.check_peer(contexts.identify(stream), controller_of(hello.target))
+            peer = contexts.identify(stream)
+            handshake.check_peer(peer, controller_of(hello.target))
         stream.sendall(dialer.encode(hello))
         length = handshake.body_length(read_exactly(stream, handshake.HEADER.size))
-        answer = handshake.decode(Answer, read_exactly(stream, length))
-        if not answer.accepted:
-            raise RefusedByPeer(f"it rejected the connection: {answer.reason}", answer)
+        dialer.check_answer(hello, read_exactly(stream, length), stream, peer)
     except BaseException:
         endpoint.avoid()
         if stream is not None:

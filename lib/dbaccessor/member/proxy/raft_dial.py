@@ -131,15 +131,11 @@ class RaftDialer:
                     await stream.secure(contexts.client, server_side=False)
                     peer = contexts.identify(stream.socket)
                     handshake.check_peer(peer, controller_of(name))
-                await stream.write(dialer.encode(dialer.caller.hello("raft", target=name)))
+                hello = dialer.caller.hello("raft", target=name)
+                await stream.write(dialer.encode(hello))
                 header = await stream.read_exactly(handshake.HEADER.size)
-                answer = handshake.decode(handshake.Answer, await stream.read_exactly(handshake.body_length(header)))
-            dialer.check_user(stream.socket, answer)
-            dialer.note(answer, peer)
-            if not answer.accepted:
-                raise RefusedByPeer(
-                    f"{name} at {dialer.book.describe(address)} refused the connection: {answer.reason}", answer
-                )
+                body = await stream.read_exactly(handshake.body_length(header))
+            answer = dialer.check_answer(hello, body, stream.socket, peer)
             # Otherwise the kernel would keep sending a dead leader's buffered data, which counts as its heartbeats.
             transports.reset_on_close(stream.socket, enabled=True)
         except BaseException:
