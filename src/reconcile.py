@@ -30,7 +30,7 @@ from hook_facts import Facts
 from hook_status import HookStatus, Severity
 from jobs import settings_file
 from monitoring import endpoint, relations
-from refresh import rolling_restart
+from refresh import old_release, rolling_restart
 from removal import handover, old_data
 from tls import api_certificate
 
@@ -67,7 +67,11 @@ class Reconciler:
             self.status.add(storage_status)
             return
         facts = self._take_over_old_data(facts)
-        restart_due = self._install_controllerd(facts)
+        try:
+            restart_due = self._install_controllerd(facts)
+        except old_release.StillRunning as error:
+            self.status.add(ops.BlockedStatus(str(error)))
+            return
         self._apply_options(facts)
 
         databases.write_grants(self._charm, facts, self.status)

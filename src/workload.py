@@ -27,6 +27,7 @@ from controller.unit import confinement, hold
 from dbaccessor.support import files
 from jobs import runs, services
 from options import LOG_LEVEL_DEFAULT, Options
+from refresh import old_release
 from topology import Goal
 
 logger = logging.getLogger(__name__)
@@ -53,6 +54,8 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
     Before this function changes the unit file, it creates the file `restart-due`. `clear_pending_restart` deletes that
     file after controllerd has restarted. If a hook fails in between, only `restart-due` tells the next hook that a
     restart is due.
+
+    Raises `old_release.StillRunning` before it changes anything.
     """
     paths.STATE_DIR.mkdir(mode=0o700, parents=True, exist_ok=True)
     paths.STATE_DIR.chmod(0o700)
@@ -60,6 +63,9 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
         paths.BACKUPS.mkdir(mode=0o700, exist_ok=True)
     environment = _build_environment(charm_dir)
     code = code_digest(charm_dir, options.restart_key)
+    marker = paths.STATE_DIR / RESTART_DUE
+    if installed_code() not in ("", code) or marker.exists():
+        old_release.check()
     hactl = _render(
         "hactl.j2",
         unit=unit,
@@ -98,13 +104,9 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
     _write(paths.HACTL, hactl, 0o755)
     needrestart = _render("needrestart.conf.j2", unit=unit, charm_pattern=re.escape(str(charm_dir)))
     _write(paths.NEEDRESTART, needrestart, 0o644)
-    marker = paths.STATE_DIR / RESTART_DUE
     # A changed unit file makes a restart due. The first unit file does not, because controllerd cannot be running yet.
     if paths.UNIT_FILE.exists() and not files.holds(paths.UNIT_FILE, service.encode(), mode=0o644):
         marker.touch() if marker.exists() else _write(marker, f"{installed_code()}\n", 0o600)
-        if not _is_sandboxed():
-            # systemd also applies device restrictions to an already running process, which may have loaded manifolds.
-            confinement.write_drop_in(paths.STATE_DIR)
     has_new_job_units = services.write(unit)
     changed = _write(paths.UNIT_FILE, service, 0o644)
     if not _boot_link().is_symlink():
@@ -117,11 +119,6 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
     if changed or due or has_new_job_units:
         systemd.daemon_reload()
     return due
-
-
-def _is_sandboxed() -> bool:
-    """Return whether the installed unit file sets up a sandbox, which the one from 0.3.0 does not."""
-    return confinement.__name__ in paths.UNIT_FILE.read_text()
 
 
 def confinement_note() -> str | None:

@@ -13,7 +13,6 @@ import ops
 
 import db_cluster
 import hook_facts
-import workload
 from actions import parameters, results
 from applications import client_relation, databases, ownership, records, remembered
 from applications.ownership import Requester
@@ -182,7 +181,6 @@ class DatabaseActions(ops.Object):
         self._require_unused(record.name, db_records)
         if params.confirm != record.name:
             raise Failure(f"this deletes all data in {record.name}: to proceed, add confirm={record.name}")
-        self._require_one_version()
         owner_records = ownership.remember(missing, db_records)
         remembered.write(self._charm, [entry for entry in owner_records if entry.name != record.name])
         if record not in missing:
@@ -198,22 +196,6 @@ class DatabaseActions(ops.Object):
         """
         if not self._charm.unit.is_leader():
             raise Failure(f"this action must run on the leader unit: juju run {self._charm.app.name}/leader {action}")
-
-    def _require_one_version(self) -> None:
-        """Raise Failure if a unit is running different code from this one.
-
-        A leader on 0.5.0 may crash when a database shrinks, and members on 0.5.0 don't free the space immediately.
-        """
-        relation = self.model.get_relation(db_cluster.ENDPOINT)
-        if relation is None:
-            return
-        own_unit = self._charm.unit
-        peers = hook_facts.peers(relation, own_unit, hook_facts.goal_state())
-        for unit, bag in {own_unit.name: db_cluster.UnitBag.parse(relation.data[own_unit]), **peers}.items():
-            if bag.code and bag.serves_with != workload.installed_code():
-                raise Failure(
-                    f"{unit} is not running the same code as this unit yet: wait for its refresh or restart to finish"
-                )
 
     def _read_requests(self) -> databases.Requests:
         return databases.read_requests(

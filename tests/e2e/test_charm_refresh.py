@@ -286,6 +286,50 @@ def test_refresh_from_previous_release_pauses_and_rolls_back_without_loss(tmp_pa
         juju.destroy()
 
 
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("stops_first", [True, False], ids=["stopped before the refresh", "stopped once blocked"])
+def test_older_release_is_refreshed_only_through_a_full_stop(tmp_path: Path, stops_first: bool):
+    old = tmp_path / "old"
+    old.mkdir()
+    releases.unpack(releases.COMMITS[releases.TOO_OLD], old)
+    juju = Client(tmp_path / "home")
+    charm_run.bootstrap(juju, keep_logs=tmp_path / "logs")
+
+    def shell(unit: str, *words: str) -> str:
+        process = juju.exec(unit, list(words))
+        assert process.returncode == 0, process.stderr
+        return process.stdout
+
+    def refresh_until(text: str) -> None:
+        juju.call("refresh", app=APP, path=str(ROOT))
+        juju.wait(lambda status: all(text in message(status, unit) for unit in UNITS), 120, text)
+
+    try:
+        juju.call("deploy", path=str(old), name=APP, units=3)
+        juju.wait(lambda status: all_serve(juju, status), 180, "all to serve with the release")
+        released = bag(juju, UNITS[0])["code"]
+        shell(UNITS[0], "hactl", "sql", "--write", "--yes", "CREATE TABLE kept AS SELECT 'before' AS word")
+
+        if not stops_first:
+            refresh_until(f"runs {releases.TOO_OLD}, but")
+            assert all(f'"{releases.TOO_OLD}"' in shell(unit, "hactl", "status", "--format=json") for unit in UNITS)
+            juju.call("refresh", app=APP, path=str(old))
+            juju.wait(lambda status: all_serve(juju, status), 120, "all to serve with the release again")
+            refresh_until("stop-service on every unit")
+        for unit in UNITS:
+            run(juju, unit, "stop-service")
+        if stops_first:
+            refresh_until("stopped on purpose")
+        for unit in UNITS:
+            run(juju, unit, "start-service")
+
+        juju.wait(lambda status: all_serve(juju, status, released), 180, "all to serve with the new code")
+        assert "before" in shell(UNITS[2], "hactl", "sql", "SELECT word FROM kept")
+    finally:
+        juju.destroy()
+
+
 def refresh_with_pause(client: Client) -> None:
     """Refresh from the previous release to this version, and return when the second unit pauses."""
     client.call("stop-juju")  # This applies both changes together, as `juju refresh --config` does.

@@ -126,6 +126,15 @@ class Deployment:
         until("a restart of every unit", lambda: len(self.started_at() - before) == len(before))
         self.settle(len(before))
 
+    def refresh_with_full_stop(self) -> None:
+        """Refresh from a release that is too old for a rolling refresh, as the units' status then advises."""
+        self.juju.refresh(APP, path=self.charm)
+        until("every unit is blocked", lambda: all("stop-service" in self.message(unit) for unit in self.units()))
+        for action in ("stop-service", "start-service"):
+            for unit in self.units():
+                self.action(unit, action)
+        self.settle(len(self.units()))
+
     def check_rows(self, unit: str | None = None) -> None:
         """Wait for another acknowledged write, and check that the unit reads every row that was acknowledged."""
         unit, before = unit or max(self.units()), len(self.writers.acknowledged)

@@ -21,10 +21,8 @@ def test_an_application_with_the_released_library_keeps_database_and_credential(
     relate(deployment, "notes", "app-notes")
     assert add_note(deployment, "notes", "before") == "before"
     credential = read_credential(deployment)
-    started = deployment.started_at()
 
-    juju.refresh(APP, path=deployment.charm)
-    deployment.wait_for_restarts(started)
+    deployment.refresh_with_full_stop()
 
     until("the leader has recorded the request", lambda: listed(deployment)["app-notes"]["request"] == "notes")
     assert read_credential(deployment) == credential

@@ -31,10 +31,8 @@ def test_a_unit_with_an_unused_volume_reports_the_remedy(deployment: Deployment,
         pytest.skip("on Juju 3, the release uses its storage")
     released = charm_files.released(deployment.charm, tmp_path, WITH_AN_UNUSED_VOLUME)
     deployment.deploy(1, released, storage={"data": "lxd,1G"})
-    before = deployment.started_at()
 
-    juju.refresh(APP, path=deployment.charm)
-    deployment.wait_for_restarts(before)
+    deployment.refresh_with_full_stop()
     for command in deployment.message(old).partition("to move it: ")[2].split(", then "):
         _, subcommand, name = command.split()
         juju.add_unit(name) if subcommand == "add-unit" else juju.remove_unit(name)

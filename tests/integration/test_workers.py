@@ -103,10 +103,8 @@ def test_a_manifold_keeps_root_after_a_refresh_a_restore_and_on_a_new_unit(deplo
         app,
         wheel_files.census(tmp_path, at_import=NEEDS_ROOT, at_start=NEEDS_ROOT, page_file=page_file),
     )
-    before = app.started_at()
 
-    app.juju.refresh(APP, path=app.charm)
-    app.wait_for_restarts(before)
+    app.refresh_with_full_stop()
     wait_for_sandboxes(app, 3, are_on=False)
     next_row(app)
     app.check_rows()

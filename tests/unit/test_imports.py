@@ -172,7 +172,6 @@ def test_each_workaround_names_its_versions_its_test_and_its_removal_condition()
     for name in [
         *below("dbaccessor.dqlite.workarounds")[1:],
         "dbaccessor.sql.column_types",
-        "dbaccessor.sql.wide_rows",
     ]:
         *_, versions, test, end = ast.get_docstring(ast.parse(modules()[name].read_text())).splitlines()
 

@@ -27,8 +27,6 @@ _POLL_SECONDS: Final = 0.2
 _RESPONSE_SECONDS: Final = 5.0
 # A drain continues for this long after its last request, so that the charm's next hook can restart controllerd.
 _LINGER_SECONDS: Final = 30.0
-# The drain limit if the unit file does not let controllerd extend its stop timeout. It must fit within that timeout.
-_SHORT_DRAIN_SECONDS: Final = 10.0
 
 
 class Jobs(Protocol):
@@ -94,8 +92,7 @@ class Drain:
         """
         self._is_stopping = True
         self._hold_runs_back()  # A slot that started while the workers stop would be lost.
-        limit_seconds = _SHORT_DRAIN_SECONDS if stop_timeout.is_fixed() else STOP_SECONDS
-        while self._runs() and not hold.is_held(self._state_dir) and (reason := await self.request(limit_seconds)):
+        while self._runs() and not hold.is_held(self._state_dir) and (reason := await self.request(STOP_SECONDS)):
             await stop_timeout.extend(reason, _POLL_SECONDS)
         if runs := self._runs():
             log.warning("shutting down will interrupt %s", ", ".join(runs))

@@ -7,13 +7,9 @@ import contextlib
 import os
 import re
 import socket
-from pathlib import Path
 from typing import Final
 
-from controller.unit import confinement
-
-_UNIT_FILE = Path("/etc/systemd/system/ha-controller.service")
-# The same as TimeoutStopSec in that file, so that the stop after a drain gets its usual time.
+# The same as TimeoutStopSec in the unit file, so that the stop after a drain gets its usual time.
 _STOP_MICROSECONDS: Final = 40_000_000
 # `systemctl daemon-reload` forgets each extension, and then kills a process whose original timeout has passed. Only a
 # message that arrives during the reload prevents that, so this must be much shorter than a reload.
@@ -32,13 +28,3 @@ async def extend(reason: str, seconds: float) -> None:
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
             systemd.sendto(message, socket.MSG_DONTWAIT, re.sub("^@", "\0", address))
         await asyncio.sleep(_REPEAT_SECONDS)
-
-
-def is_fixed() -> bool:
-    """Return whether systemd ignores `extend`, because the unit file was written by the 0.4.0 charm."""
-    if not confinement.is_managed():
-        return False
-    try:
-        return "NOTIFY_SOCKET" not in os.environ or "\nNotifyAccess=" not in _UNIT_FILE.read_text()
-    except OSError:
-        return True

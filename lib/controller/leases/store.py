@@ -63,12 +63,10 @@ MOVES: Final = Batch(
 )
 
 # Writes heartbeats. Each request is an array: incarnation, expected `beats`, new `beats`, count of late heartbeats.
-# Reusing the rowid updates the row in place, which writes one page and leaves the index untouched. While the trigger
-# for the first release exists, the row is replaced instead, because only an insert fires that trigger.
+# Reusing the rowid updates the row in place, which writes one page and leaves the index untouched.
 BEATS: Final = Batch(
     write="INSERT OR REPLACE INTO heartbeat (rowid, incarnation, beats, late)"
-    " SELECT iif(EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'heartbeat_renews_leases'), NULL, h.rowid),"
-    " j.value->>0, j.value->>2, j.value->>3"
+    " SELECT h.rowid, j.value->>0, j.value->>2, j.value->>3"
     " FROM json_each(?) AS j LEFT JOIN heartbeat AS h ON h.incarnation = j.value->>0"
     " WHERE coalesce(h.beats, 0) = j.value->>1"
     " ON CONFLICT (rowid) DO UPDATE SET beats = excluded.beats, late = excluded.late",

@@ -220,7 +220,7 @@ class Installer(Poller):
             problem = "the change was abandoned in the meantime"
         if problem is None and not self._health.ready:
             return
-        # A removal needs no probation, although 0.3.0 makes it a candidate too.
+        # A removal needs no probation.
         if problem is None and is_first and not {*trial.wheels} <= {*rollout.installed.wheels}:
             attempt = secrets.token_hex(4)
             await self._store.change(lambda r: replace(r, attempt=attempt) if r.candidate == trial else r)
@@ -245,7 +245,7 @@ class Installer(Poller):
                 has_held_lease = True
             await asyncio.sleep(_BUSY_POLL_SECONDS)
         if problem is None and not has_held_lease:
-            return "no lease was released, so the workers could not be tried; all controllers must run 0.3.0 or later"
+            return "no lease was released, so the workers could not be tried"
         return problem
 
     async def _restart_now(self) -> None:

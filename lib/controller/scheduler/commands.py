@@ -82,10 +82,7 @@ def _with_request(job: JobId, definition: Definition, record: Record, request: R
             return record
     if record.request is not None and record.request.slot != request.slot:
         raise errors.Refused(f"another run of job {job.name} has already been requested: try again once it has started")
-    # A holder on version 0.4.0 understands only the `is_requested` flag. Leave the flag off if such a holder would get
-    # the run wrong: it supports neither a requested slot nor a run during a pause.
-    suits_old_holder = request.slot is None and not record.is_paused
-    return replace(record, request=record.request or request, is_requested=suits_old_holder, request_id=request.id)
+    return replace(record, request=record.request or request, is_requested=True, request_id=request.id)
 
 
 def _check_slot(job: JobId, definition: Definition, slot: float, *, now: float, is_recorded: bool) -> None:
@@ -109,7 +106,7 @@ def _check_repeat(job: JobId, record: Record, slot: float, *, has_succeeded: boo
     subject = f"slot {format_time(slot)} of job {job.name}"
     if record.running is not None and record.running.slot == slot:
         raise errors.Refused(f"{subject} is running now: wait for its outcome")
-    # A controller on version 0.4.0 writes no rows to the table, but it does update the record.
+    # The runs that 0.4.0 stored are only in the record.
     last = record.last
     was_last_success = last is not None and last.run.slot == slot and last.outcome == "succeeded"
     if (has_succeeded or was_last_success) and not force:

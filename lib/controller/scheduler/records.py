@@ -151,7 +151,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
     The operator's commands:
 
     - `is_paused`, `move` and `request`: the effects of `pause-job`, `move-job` and `run-job`
-    - `is_requested`: the form of `request` that version 0.4.0 reads and writes
+    - `is_requested`: whether a run was requested. A record stored by 0.4.0 has no `request`
     - `request_id`: the id of the last `run-job` or `move-job`, by which a repetition of the command is recognized
 
     The runs:

@@ -144,9 +144,6 @@ def command(state_dir: Path, target: str, document: object, timeout_seconds: flo
 
 def switch_over(state_dir: Path, target: str | None) -> str:
     """Transfer leadership to another controller, and return a message that names the new leader. Raises Failure."""
-    # Two released versions report themselves as 0.1.0. They would ignore the target, and choose any voter.
-    if target is not None and get(state_dir, "/status", Status).version == "0.1.0":
-        raise Failure("this controllerd does not accept a target until it has restarted with the new code")
     return command(state_dir, "/switchover", {"to": target}, _SWITCHOVER_SECONDS)
 
 

@@ -56,4 +56,4 @@ def _check_standalone(directory: Path, command: str) -> None:
     next(directory.iterdir(), None)  # Raises OSError for a wrong path or user.
     configuration = force_new_cluster.configuration_of(directory)
     if configuration is not None and (remedy := remedies.alternative_to_command(command, configuration)):
-        raise errors.Refused(f"{directory} is not managed by connect or serve (version 0.4.0 or later): {remedy}")
+        raise errors.Refused(f"{directory} is not managed by connect or serve: {remedy}")

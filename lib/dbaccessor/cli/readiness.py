@@ -24,7 +24,7 @@ def check(directory: Path) -> int:
 
 
 def _state_from_status(directory: Path) -> State:
-    """Query a member that runs inside a program, through `DbAccessor` or version 0.3.0 of `connect`."""
+    """Query a member that runs inside a program, through `DbAccessor`."""
     try:
         status = decoding.from_json(status_socket.ask(directory), Status)
     except PermissionError:

@@ -18,8 +18,8 @@ from dbaccessor.client import retry
 from dbaccessor.client.write_window import ExtraConnectionRefused
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.protocol.connection import Connection
-from dbaccessor.dqlite.workarounds import interrupts
-from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError, RefusedByPeer
+from dbaccessor.network import peer_version
+from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError, RefusedByPeer, Unsupported
 from dbaccessor.network.handshake import Answer
 from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, Terms
 from dbaccessor.network.tls import tls_contexts
@@ -27,6 +27,7 @@ from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.hint_socket import Question
 from dbaccessor.state.identity import Epoch, controller_of, dqlite_id_of
 from dbaccessor.status import Stall
+from dbaccessor.support import compatible_versions
 from dbaccessor.support.text import spelling
 from dbaccessor.timing import STALL_REPORT_SECONDS
 
@@ -81,12 +82,17 @@ class Connector:
         return ""
 
     async def to_leader(self, *, deadline: float) -> Connection:
-        """Return a new connection to the leader. Raises NotReady if none is reached by `deadline` (event loop time)."""
+        """Return a new connection to the leader. Raises NotReady if none is reached by `deadline` (event loop time).
+
+        Raises Refused if the leader runs an old release or an unpatched libdqlite.
+        """
         failed_name = reason = ""
         with self._searching():
             while name := await self._next_leader(deadline):
                 try:
                     return await self._dial_leader(name, self.to_member(name, deadline=deadline))
+                except Unsupported as error:
+                    raise errors.Refused(str(error)) from error
                 except (OSError, errors.DbAccessorError) as error:
                     # The deadline cuts the last attempt short, which must not hide this leader's earlier error.
                     if name != failed_name or retry.left(deadline):
@@ -222,7 +228,7 @@ class Connector:
             if answer.ailing and not objection:
                 self._problems[address] = f"{address}: {answer.ailing}"
             self._record(conversation, None if objection else answer)
-            if (answer.stall is not None or (answer.leading and answer.reports_stalls)) and not objection:
+            if (answer.stall is not None or answer.leading) and not objection:
                 self._record_stall(answer.stall)
             if answer.leading and not objection:
                 self._notify(answer.name)
@@ -275,14 +281,11 @@ class Connector:
 
     async def _connect(self, name: str, deadline: float, *, is_extra: bool) -> Connection:
         caller_identity, limit_seconds = self._dialer.caller, min(retry.left(deadline), 1.0)
-        token = interrupts.new_token()
         # For an application, the leader checks whether it has room for an extra connection only at the first Hello.
         reuse = None if is_extra else self._conversation_with(name)
         async with retry.in_time(deadline, f"{name} could not be reached in time"):
-            reader, writer = await self._dialer.open_client(name, token, is_extra, reuse)
-        return Connection(
-            reader, writer, deadline_seconds=limit_seconds, name=name, caller_identity=caller_identity, token=token
-        )
+            reader, writer = await self._dialer.open_client(name, is_extra, reuse)
+        return Connection(reader, writer, deadline_seconds=limit_seconds, name=name, caller_identity=caller_identity)
 
     async def to_terms(self, name: str, *, deadline: float) -> LocalTerms | RemoteTerms:
         """Return a connection for requesting the Raft terms of node `name`. Raises DialError or NotReady."""
@@ -338,7 +341,11 @@ class MemberConnector(Connector):
 
     def _objection(self, answer: Answer) -> str | None:
         caller = self._dialer.caller
-        return None if answer.cluster_uuid == caller.cluster_uuid and answer.epoch == caller.epoch else _OTHER_CLUSTER
+        if answer.cluster_uuid != caller.cluster_uuid or answer.epoch != caller.epoch:
+            return _OTHER_CLUSTER
+        # The member keeps waiting, so its own queries fail with NotReady, not with Refused.
+        problem = peer_version.find_problem(answer)
+        return f"{problem}: {compatible_versions.REMEDY}" if problem else None
 
 
 class OutsideConnector(Connector):

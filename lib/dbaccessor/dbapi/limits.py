@@ -6,12 +6,12 @@ import sqlite3
 from typing import Final
 
 from dbaccessor.dbapi import exceptions
-from dbaccessor.sql import parameters, statements, wide_rows
+from dbaccessor.sql import parameters, statements
 
 _HIGHEST: Final = {
     sqlite3.SQLITE_LIMIT_LENGTH: 64 << 20,
     sqlite3.SQLITE_LIMIT_SQL_LENGTH: statements.MAX_SQL_BYTES,
-    sqlite3.SQLITE_LIMIT_COLUMN: wide_rows.MAX_COLUMNS,
+    sqlite3.SQLITE_LIMIT_COLUMN: 2000,
     sqlite3.SQLITE_LIMIT_EXPR_DEPTH: 1000,
     sqlite3.SQLITE_LIMIT_COMPOUND_SELECT: 500,
     sqlite3.SQLITE_LIMIT_VDBE_OP: 250_000_000,

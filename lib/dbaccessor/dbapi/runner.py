@@ -15,7 +15,7 @@ from dbaccessor.dbapi.preparation import Prepared, Preparer
 from dbaccessor.dbapi.rewriting import NOTHING, Edit
 from dbaccessor.dbapi.rules import Many, Rules
 from dbaccessor.dbapi.transactions import LocalQueries
-from dbaccessor.dqlite.protocol.results import Result, Rows, TypedResult
+from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
@@ -75,8 +75,6 @@ class Runner:
         else:
             result = self._run_without_python(statement, values)
         rules.after_statement()
-        if statement.wants_types and not isinstance(result, TypedResult) and result.returned:
-            raise exceptions.NotSupportedError("PARSE_DECLTYPES requires the leader to run version 0.4.0 or later")
         if edits:
             result = _with_original_names(result, sql, edits)
         return result, statement.counts_rows

@@ -16,6 +16,7 @@ from functools import cached_property
 from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.policy import epochs
+from dbaccessor.network import peer_version
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.status import UNSETTLED, Stall
@@ -101,6 +102,9 @@ class ClusterView:
         problems |= {m.dqlite_id: _UNUSED_DATA for m in self.members if self._has_unused_data(m)}
         problems |= dict.fromkeys(self.roles.lagging & self.alive, _LAGGING)
         problems |= dict.fromkeys(self.roles.refusing & self.alive, _REFUSING)
+        for answer in self.answers.values():
+            if answer.dqlite_id in self.alive and (problem := peer_version.find_problem(answer)):
+                problems[answer.dqlite_id] = f"it {problem}"
         if (me := self.identity) is not None:
             # A faulty disk may have stopped a member's node. Its controller still reports the cause.
             problems |= {a.dqlite_id: a.ailing for a in self.answers.values() if a.ailing and a.epoch == me.epoch}
@@ -111,13 +115,6 @@ class ClusterView:
     def domains(self) -> dict[int, str]:
         """Return the failure domains of the running nodes, by Dqlite id."""
         return {dqlite_id: answer.failure_domain for dqlite_id, answer in self.running.items()}
-
-    @property
-    def others_can_shrink(self) -> bool:
-        """Return whether every other member reported, in its last response, that it supports shrinking a database."""
-        supporting_ids = {answer.dqlite_id for answer in self.last_answers.values() if answer.can_shrink}
-        remaining_ids = {member.dqlite_id for member in self.members} - supporting_ids
-        return self.identity is not None and remaining_ids == {self.identity.dqlite_id}
 
     @property
     def rivals(self) -> list[str]:

@@ -312,11 +312,10 @@ class Commands:
 
 
 def _can_be_replaced(view: ClusterView) -> bool:
-    """Return whether enough healthy members remain to be the voters, and their leader promotes on request."""
+    """Return whether enough healthy members remain to be the voters."""
     answers = (view.running.get(member.dqlite_id) for member in view.members)
     remaining = [answer for answer in answers if answer is not None and not (answer.retiring or answer.ailing)]
-    is_older_version = view.leader_answer is not None and view.leader_answer.roles is None
-    return len(remaining) >= quorum.VOTERS and quorum.has_quorum(view.members, view.alive) and not is_older_version
+    return len(remaining) >= quorum.VOTERS and quorum.has_quorum(view.members, view.alive)
 
 
 async def request_removal(

@@ -37,8 +37,7 @@ class DeletedDatabases:
         finished_index = None
         while True:
             await ticks.next_tick(_ROUND_SECONDS)
-            view = self.cluster_view()
-            if not (view.leading and view.own.all_can_shrink) or (index := self.commit_index()) == finished_index:
+            if not self.cluster_view().leading or (index := self.commit_index()) == finished_index:
                 continue
             try:
                 postponed = await self._list_postponed()

@@ -249,7 +249,7 @@ class Executor:
             log.info("copied %s's data up to index %d", leader, last_entry.index)
             return identity
         except RefusedByPeer as error:
-            log.info("the leader's data was not copied: %s", error)  # Earlier versions refuse "copy".
+            log.info("the leader's data was not copied: %s", error)
             return identity
         finally:
             await _finish_in_thread(store.delete_staging)

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 import msgspec
 
 from dbaccessor import __version__, timing
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.dqlite.raft.backlog import Backlog
 from dbaccessor.dqlite.roles.manager import RoleManager
@@ -108,7 +107,6 @@ class Monitor:
         log_end = self._log_end.of(self.identity, running=self.node.running)
         view = self.cluster_view() if running else ClusterView()
         leader = view.leader
-        can_shrink = running and native.load().pinned
         if leader:
             self._had_leader_at = time.monotonic()
         health = self.roles.health
@@ -133,8 +131,8 @@ class Monitor:
             workers=self.workers(),
             nearly_full=self.database_sizes.nearly_full,
             free_pages=self.database_sizes.free_pages,
-            can_shrink=can_shrink,
-            all_can_shrink=can_shrink and view.others_can_shrink,
+            can_shrink=running,
+            all_can_shrink=running,
             copied=self._is_copy(),
             gave_up_data=self.identity is None and self.advertisement.cluster.name in self.roster.known.members.held,
             dropped=tuple(known.name for known in self.roster.known.dropped),

@@ -17,6 +17,7 @@ from dbaccessor import timing
 from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.member.policy.cluster_identity import ClusterIdentity
 from dbaccessor.member.policy.situation import Peer
+from dbaccessor.network import peer_version
 from dbaccessor.network.dial import Barred, Conversation, Dialer, DialError, Distrusted
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.network.lookup import Unresolved
@@ -231,6 +232,7 @@ class PeerWatch:
             retiring=answer.retiring,
             members=tuple(m.name for m in answer.members),
             unchanged_seconds=unchanged_seconds,
+            version_problem=peer_version.find_problem(answer) or "",
         )
 
     async def _ask(self, controller_id: str, address: str) -> None:

@@ -51,12 +51,10 @@ class StallWatch:
         answer = view.leader_answer
         if view.leading:
             stall = self.local_stall
-        elif answer is not None and answer.reports_stalls:
+        elif answer is not None:
             stall = answer.stall
         elif (shared_stall := _stall_of_followers(view)) is not None:
             stall = shared_stall
-        elif answer is not None:
-            stall = self.local_stall if _is_awaited(view) else None
         else:
             # Don't clear the stall immediately, because a bad link also delays the leader's responses.
             if self.stall is not None and now - self._assessed_at >= timing.STALL_REPORT_SECONDS:
@@ -112,14 +110,6 @@ def _stall_of_followers(view: ClusterView) -> Stall | None:
     if not view.leader or len(voter_ids) - len(stalls) >= quorum(len(voter_ids)):
         return None
     return min(stalls, key=lambda stall: stall.seconds, default=None)
-
-
-def _is_awaited(view: ClusterView) -> bool:
-    """Return whether the leader reports that this node lacks entries, and that no quorum is further ahead."""
-    lags = dict(view.roles.lags)
-    local_lag = lags.get(view.identity.dqlite_id, 0) if view.identity is not None else 0
-    voter_ids = _voter_ids(view)
-    return local_lag > 0 and sum(lags.get(i, math.inf) < local_lag for i in voter_ids) < quorum(len(voter_ids))
 
 
 def _voter_ids(view: ClusterView) -> list[int]:

@@ -13,15 +13,16 @@ from dataclasses import dataclass, field
 
 import msgspec
 
+from dbaccessor import __version__
 from dbaccessor.conf import Changes
 from dbaccessor.dqlite import local_node
-from dbaccessor.network import handshake, lookup, peer_user
+from dbaccessor.network import handshake, lookup, peer_user, peer_version
 from dbaccessor.network.handshake import Answer, Hello, MembershipRequest, Outcome, Program, Purpose, newer_epoch
 from dbaccessor.network.lookup import Endpoint, family
 from dbaccessor.network.tls import tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.identity import Epoch, controller_of, node_name
-from dbaccessor.support import transports
+from dbaccessor.support import compatible_versions, transports
 from dbaccessor.support.text import host_port
 from dbaccessor.timing import Timing
 
@@ -48,6 +49,10 @@ class Distrusted(DialError):
 
 class Barred(DialError):
     """The responding process is not the one that runs this member."""
+
+
+class Unsupported(DialError):
+    """The other controller runs an old release or an unpatched libdqlite, so its node must not be used."""
 
 
 class RefusedByPeer(DialError):
@@ -84,12 +89,9 @@ class Caller:
         target: str = "",
         request: MembershipRequest | None = None,
         entry: int = 0,
-        token: int = 0,
         is_extra: bool = False,
     ) -> Hello:
-        return Hello(
-            purpose=purpose, target=target, request=request, entry=entry, token=token, is_extra=is_extra, **vars(self)
-        )
+        return Hello(purpose=purpose, target=target, request=request, entry=entry, is_extra=is_extra, **vars(self))
 
 
 @dataclass(frozen=True)
@@ -150,6 +152,7 @@ class Dialer:
     hides_epoch: bool = False
     program: Program | None = None  # As in a Hello.
     _seen: dict[str, float] = field(default_factory=dict)
+    _unsupported: dict[tuple[str, str], str] = field(default_factory=dict)  # By controller id and process.
 
     @property
     def connect_seconds(self) -> float:
@@ -169,11 +172,13 @@ class Dialer:
         return {i: address for i, address in self.book.addresses.items() if i != own_id}
 
     def encode(self, hello: Hello) -> bytes:
-        """Return the frame for this Hello, with the caller's address and process added."""
+        """Return the frame for this Hello, with the caller's address, process and version added."""
         if self.hides_epoch:
             hello = msgspec.structs.replace(hello, cluster_uuid="", epoch=None, dropped=())
         return handshake.encode(
-            msgspec.structs.replace(hello, address=self.address, process=self.process, program=self.program)
+            msgspec.structs.replace(
+                hello, address=self.address, process=self.process, program=self.program, version=__version__
+            )
         )
 
     def saw(self, controller_id: str) -> None:
@@ -183,6 +188,10 @@ class Dialer:
     def seen_seconds_ago(self, controller_id: str) -> float:
         """Return how long ago this controller was last reached, infinity if it never was."""
         return time.monotonic() - self._seen.get(controller_id, float("-inf"))
+
+    def version_problem(self, hello: Hello) -> str | None:
+        """Return why the caller's node must not be served, according to an earlier response of the same process."""
+        return self._unsupported.get((hello.controller_id, hello.process))
 
     async def ask(self, address: str, entry: int = 0) -> Answer:
         """Return what the controller at `address` reports about itself. Raises DialError within `ask_seconds`."""
@@ -198,13 +207,11 @@ class Dialer:
             finally:
                 connection.abort()
 
-    async def open_client(
-        self, name: str, token: int = 0, is_extra: bool = False, reuse: Conversation | None = None
-    ) -> Streams:
+    async def open_client(self, name: str, is_extra: bool = False, reuse: Conversation | None = None) -> Streams:
         """Return a stream to the Dqlite node `name`. A failure raises DialError, or OSError for the local node."""
         if name == self.caller.name:
             return await asyncio.open_unix_connection("\0" + local_node.bind_address(self.caller.dqlite_id)[1:])
-        return await self.open_stream(name, "client", token=token, is_extra=is_extra, reuse=reuse)
+        return await self.open_stream(name, "client", is_extra=is_extra, reuse=reuse)
 
     async def membership(self, name: str, request: MembershipRequest, deadline_seconds: float) -> Outcome:
         """Ask the leader `name` for a membership change, and return its outcome. Raises DialError."""
@@ -241,7 +248,6 @@ class Dialer:
         name: str,
         purpose: Purpose,
         request: MembershipRequest | None = None,
-        token: int = 0,
         is_extra: bool = False,
         reuse: Conversation | None = None,
     ) -> Streams:
@@ -253,12 +259,12 @@ class Dialer:
         connection: _Connection | None = None
         try:
             async with asyncio.timeout(self.connect_seconds):
-                hello = self.caller.hello(purpose, name, request, token=token, is_extra=is_extra)
+                hello = self.caller.hello(purpose, name, request, is_extra=is_extra)
                 answer = None
                 if reuse is not None and (connection := reuse._detach(controller_of(name))) is not None:
                     try:
                         answer = await self._greet(connection, hello)
-                    except RefusedByPeer:
+                    except (RefusedByPeer, Unsupported):
                         raise
                     except (OSError, EOFError):
                         connection.abort()  # A busy or restarted controller closed it, but may accept a new one.
@@ -311,9 +317,15 @@ class Dialer:
             raise handshake.WrongPeer(f"{claim}, but presented the certificate of {peer}")
         self._check_user(stream, answer)
         self._note(answer, peer)
-        if hello.purpose != "identity" and not answer.accepted:
+        if problem := peer_version.find_problem(answer):
+            self._unsupported[answer.controller_id, answer.process] = problem
+        if hello.purpose == "identity":
+            return answer
+        if not answer.accepted:
             address = self.book.describe(self.address_of(hello.target))
             raise RefusedByPeer(f"{hello.target} at {address} refused the connection: {answer.reason}", answer)
+        if problem:
+            raise Unsupported(f"member {answer.controller_id} {problem}: {compatible_versions.REMEDY}")
         return answer
 
     def _check_user(self, stream: socket.socket, answer: Answer) -> None:

@@ -81,11 +81,10 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """The caller's message. `target` is the raft name of the node to reach, "" if the caller does not know it yet.
 
     A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
-    entry that the Answer must describe, or 0. `token` identifies a client's connection, so that the proxy can interrupt
-    its query when the connection ends (`dbaccessor.dqlite.workarounds.interrupts`). `absence` announces that the caller
-    is about to stop (`dbaccessor.status.Absence`). `program` is set by a client that has a member on its machine.
-    `is_extra` means that the caller can do without this connection (`dbaccessor.client.write_window`). The remaining
-    fields are as in an Answer.
+    entry that the Answer must describe, or 0. `absence` announces that the caller is about to stop
+    (`dbaccessor.status.Absence`). `program` is set by a client that has a member on its machine. `is_extra` means that
+    the caller can do without this connection (`dbaccessor.client.write_window`). `version` is "" from 0.10.0. The
+    remaining fields are as in an Answer.
     """
 
     purpose: str
@@ -96,7 +95,6 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     target: str = ""
     request: MembershipRequest | None = None
     entry: int = 0
-    token: int = 0
     is_extra: bool = False
     absence: str = ""
     program: Program | None = None
@@ -104,6 +102,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     process: str = ""
     dropped: tuple[str, ...] = ()
     changes: Changes | None = None
+    version: str = ""
 
 
 class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
@@ -132,7 +131,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `members`: the members that the node's own log lists. A spare has no log, so its list is empty.
     - `ailing`: why a running node is unhealthy, such as a full disk, or "".
     - `retiring`: true if the node is about to stop or to leave. The leader then gives its vote to another member.
-    - `roles`: None from an earlier version, which leaves the roles to libdqlite.
+    - `roles`: what the node knows about the members while it leads.
     - `last_term`, `last_index`: where the node's log ends. Both are 0 at first. They are set when the node has been
       stopped, or has had no leader, for the hold time (`Timing.hold_seconds`). If the log of a stopped node cannot be
       read completely, they stay 0.
@@ -141,7 +140,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `gave_up_data`: true if the controller has no identity, and its disk records that it once had this cluster's data.
     - `dropped`: the raft names of the members that this epoch has dropped, and that may not know it yet.
     - `log_end_without_leader`: where a running node's log ends, if it has lost contact with its leader; otherwise None.
-    - `address`: the address that the controller considers its own; "" from an earlier version.
+    - `address`: the address that the controller considers its own.
     - `process`, `sightings`, `barred`: the random token of this process, the members that it lists, and the processes
       that it refuses (`dbaccessor.member.address_watch`).
     - `changes`: the members that commands have added or removed; None if the controller does not follow commands.
@@ -151,10 +150,10 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `had_leader`: true if the node has had a leader within the last ten seconds.
     - `nearly_full`: the databases that are close to their limits (`dbaccessor.member.database_sizes`).
     - `free_pages`: the databases with the most free pages.
-    - `can_shrink`, `all_can_shrink`: whether this node supports shrinking a database, and whether every member has
-      reported that it does (`dbaccessor.client.aio.shrinking`).
-    - `stall`: set while commits have stalled (`dbaccessor.member.stall_watch`). `reports_stalls` is false for an
-      earlier version, which never sets it. `local_stall` is this node's own, unconfirmed view.
+    - `version`, `can_shrink`: the release, and whether its node is the engine (`dbaccessor.network.peer_version`).
+    - `stall`: set while commits have stalled (`dbaccessor.member.stall_watch`). `local_stall` is this node's own,
+      unconfirmed view.
+    - `all_can_shrink`, `reports_stalls`: true while the node runs, because 0.10.0 reads them.
     """
 
     accepted: bool
@@ -187,7 +186,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     free_pages: tuple[DatabaseSize, ...] = ()
     can_shrink: bool = False
     all_can_shrink: bool = False
-    # In the JSON, this field is still called "bereft-at", because earlier versions know only that name.
+    # In the JSON, this field is still called "bereft-at", because 0.10.0 knows only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
     entry: Entry | None = None
     changes: Changes | None = None

@@ -10,14 +10,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
-import socket
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from dbaccessor.dqlite.protocol.unanswered import Activity
-from dbaccessor.dqlite.workarounds import draining
+from dbaccessor.support import transports
 
 # Any thread may copy this set without a lock, because Python copies a set atomically.
 writers: set[LocalWriter] = set()
@@ -64,7 +62,7 @@ class LocalWriter:
         """Close the transaction's connection. Call this on the proxy's event loop, not on the transaction's."""
         with contextlib.suppress(OSError):
             if self.descriptor is not None:
-                draining.leave_socket(socket.socket(fileno=os.dup(self.descriptor())))
+                transports.stop_sending(self.descriptor())
 
 
 @contextlib.contextmanager

@@ -2,7 +2,7 @@
 
 Once a client has called FUNCTION on a connection, the node sets its rowid to 0 at the end of each transaction, and
 before each write of a shared commit. That costs no request, and also covers triggers, and the rowid that the node
-reports after an insert into a WITHOUT ROWID table. Nodes older than 0.5.0 lack the function.
+reports after an insert into a WITHOUT ROWID table.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from dbaccessor.sql.internal_tables import MARKS
 
-# Returns 1 if the open transaction has anything to commit, and otherwise 0. Nodes older than 0.7.0 lack it.
+# Returns 1 if the open transaction has anything to commit, and otherwise 0.
 CHANGES_FUNCTION: Final = "ha_controller_has_changes"
 
 KEPT = 10_000

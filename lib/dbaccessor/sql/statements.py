@@ -17,11 +17,10 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.sql import column_types, counters, internal_tables, nul_text, parameters, wide_rows
+from dbaccessor.sql import column_types, counters, internal_tables, nul_text, parameters, result_columns
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.tokens import Token, split, split_script, target
 from dbaccessor.sql.values import Value
-from dbaccessor.sql.wide_rows import Width
 
 # The allowed database names. "" and ":memory:" would crash the node; "X-wal" and "X-journal" would open X.
 _DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9._-]{0,127}", re.IGNORECASE)
@@ -63,7 +62,8 @@ class Statement:
     returning: bool = field(kw_only=True)
     temporary: bool = field(kw_only=True)
     """True if the statement may create something that lasts as long as its connection."""
-    width: Width = field(kw_only=True)
+    has_implicit_columns: bool = field(kw_only=True)
+    """True if the schema determines the names or the number of the result's columns, as for `SELECT *`."""
     searches: bool = field(kw_only=True)
     """True if the statement uses MATCH, so that any of its strings may be a full-text query."""
     uses_schema: bool = field(kw_only=True)
@@ -87,7 +87,7 @@ class Statement:
 
     @functools.cached_property
     def with_types(self) -> Statement:
-        """Return the same statement, for which a leader of 0.4.0 or later gives a `TypedResult`."""
+        """Return the same statement, for which the leader gives a `TypedResult`."""
         return replace(self, wants_types=self.returning or self.verb in ("SELECT", "VALUES"))
 
     @property
@@ -103,16 +103,6 @@ class Statement:
     def with_own_rowid(self) -> Statement:
         """Return the same upsert, whose result has the rowid 0 unless this statement has inserted a row."""
         return replace(self, wants_rowid=True, wants_own_rowid=True)
-
-    @functools.cached_property
-    def needs_description(self) -> bool:
-        """Return whether the node must be asked for the result's columns before the statement is sent."""
-        return self.width in (Width.UNKNOWN, Width.EXCEEDS) or self.may_yield_nul
-
-    @functools.cached_property
-    def embeddable(self) -> bool:
-        """Return whether this changes rows, returns none, and can share a request with other statements."""
-        return self.counts_rows and not self.returning and not re.search(r";|--|/\*", self.sql)
 
     def bind(self, params: Parameters) -> tuple[Value, ...]:
         values = parameters.bind(self.parameters, params)
@@ -171,7 +161,7 @@ _PRAGMA_TABLE: Final = re.compile(
     |wal_autocheckpoint|wal_checkpoint|writable_schema)""",
     re.IGNORECASE | re.VERBOSE,
 )
-# A client registers its connection through these, so that `dqlite.workarounds.interrupts` can find it.
+# A client calls one of these to declare whether its connection writes.
 TOKEN_FUNCTION: Final = "ha_controller_token"
 WRITER_TOKEN_FUNCTION: Final = "ha_controller_writer_token"
 # The proxy calls this on the connection of an application (`member.proxy.confinement`).
@@ -182,7 +172,7 @@ WATCH_FUNCTION: Final = "ha_controller_watch"
 EXPECT_FUNCTION: Final = "ha_controller_expect"
 TIME_FUNCTION: Final = "ha_controller_time"
 _OWN_FUNCTIONS: Final = (
-    *(CONFINE_FUNCTION, TOKEN_FUNCTION, WRITER_TOKEN_FUNCTION, wide_rows.FUNCTION, counters.FUNCTION),
+    *(CONFINE_FUNCTION, TOKEN_FUNCTION, WRITER_TOKEN_FUNCTION, result_columns.FUNCTION, counters.FUNCTION),
     *(GRANT_FUNCTION, WATCH_FUNCTION, EXPECT_FUNCTION, TIME_FUNCTION),
 )
 # FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
@@ -271,7 +261,6 @@ def _read(sql: str) -> Statement:
     _check_common_tables(tokens)
     returning = verb in _COUNTED_VERBS and any(word.text == "RETURNING" for word in words)
     has_do_update = any(a.text == "DO" and b.text == "UPDATE" for a, b in itertools.pairwise(words))
-    has_columns = returning or verb in ("SELECT", "VALUES")
     return Statement(
         verb,
         kind,
@@ -280,7 +269,7 @@ def _read(sql: str) -> Statement:
         inserts=verb in ("INSERT", "REPLACE") and not has_do_update,
         returning=returning,
         temporary=_is_temporary(verb, tokens),
-        width=wide_rows.estimate(sql, "RETURNING" if returning else verb, tokens) if has_columns else Width.FITS,
+        has_implicit_columns=verb == "SELECT" and result_columns.depend_on_schema(tokens),
         searches=any(word.text == "MATCH" for word in words),
         uses_schema=_uses_schema(verb, tokens),
         may_yield_nul=may_yield_nul,

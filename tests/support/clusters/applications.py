@@ -8,9 +8,8 @@ import pytest
 
 from clusters.loopback import Cluster
 from dbaccessor.client.sync.dialing import read_exactly
-from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol import base_connection, wire
 from dbaccessor.dqlite.protocol.wire import RequestType
-from dbaccessor.dqlite.workarounds import interrupts
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.network.tls import grants, signing
@@ -111,9 +110,8 @@ class Application:
         return link
 
     def reader(self):
-        token = interrupts.new_token()
-        link = self.opened(token=token)
-        link.query(interrupts.query(writes=False), token)
+        link = self.opened()
+        link.query(base_connection.DECLARE_READER)
         return link
 
 

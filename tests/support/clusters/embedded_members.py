@@ -4,6 +4,8 @@ import json
 import os
 import select
 import signal
+import subprocess
+import sys
 import time
 import types
 from pathlib import Path
@@ -48,6 +50,11 @@ class Members:
             self._directories[n] = Path(options.get("directory", self.root / str(n)))
             words = [json.dumps({**self.arguments(n), **options}), *imports]
             self.processes[n] = preloaded.converse("programs.connecting_member", words, environment)
+
+    def run_program(self, code, *, library):
+        """Run `code` with another version's packages, and with `db` connected to the cluster in autocommit mode."""
+        program = f"import dbaccessor; db = dbaccessor.connect(**{self.outside}, autocommit=True); {code}"
+        subprocess.run([sys.executable, "-c", program], env={"PYTHONPATH": str(library)}, check=True, timeout=60)
 
     def status(self, n):
         """Return the member's status document, or {} if it does not respond."""

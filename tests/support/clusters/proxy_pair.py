@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from dbaccessor import __version__
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.dqlite.protocol import wire
@@ -55,6 +56,8 @@ class Controller:
             dqlite_id=self.dqlite_id,
             name=self.name,
             running=True,
+            version=__version__,
+            can_shrink=True,
         )
         self.terms: Terms | None = self.run(1)
         self.answers: list[Answer] = []

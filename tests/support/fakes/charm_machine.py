@@ -116,7 +116,7 @@ class FakeControllerd:
         """Start serving as a member of a healthy cluster of this size, by default as the first member."""
         self.status = {
             "state": "serving",
-            "version": "0.4.0",
+            "version": "0.10.0",
             "dqlite-version": "1.18.7",
             "conf": {"generation": 1, "problem": None},
             "cluster": {

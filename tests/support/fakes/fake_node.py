@@ -19,7 +19,7 @@ from dbaccessor.dqlite.protocol import base_connection, pipeline
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.network.raft_terms import TermReport
-from dbaccessor.sql import counters, marks
+from dbaccessor.sql import marks
 
 
 @dataclass(frozen=True)
@@ -73,7 +73,7 @@ def rows(*values: int, done: bool = True) -> bytes:
 
 
 # The client sends these statements before and after the ones under test.
-_ROUTINE = ("PRAGMA cache_spill = OFF", pipeline.REFRESH_SQL, "SAVEPOINT one_schema", "RELEASE one_schema")
+_ROUTINE = (pipeline.REFRESH_SQL, "SAVEPOINT one_schema", "RELEASE one_schema")
 _ANCHOR = message(7, words(3) + text("n") * 3 + words(0x111, 1, 1, 1) + b"\xff" * 8)
 DATABASE = message(4, words(0))
 EMPTY = message(8, words(0))
@@ -194,11 +194,8 @@ class FakeNode:
                 if asked.text in _ROUTINE:
                     writer.write(result())
                     continue
-                if base_connection.SHARING_FUNCTION in asked.text:
-                    writer.write(failure(errors.ERROR, f"no such function: {base_connection.SHARING_FUNCTION}"))
-                    continue
-                if asked.text == counters.SET_ROWID:
-                    writer.write(rows())
+                if asked.text in (base_connection.DECLARE_READER, base_connection.DECLARE_WRITER):
+                    writer.write(rows(1))
                     continue
                 if asked.text in (marks.NEWEST, marks.FIND):  # An anchor exists, but is gone by the time it is needed.
                     writer.write(_ANCHOR if asked.text == marks.NEWEST else rows())

@@ -112,10 +112,9 @@ class Client:
         return answer
 
     def _connect(self, database: str | None, r: random.Random) -> Link:
-        token = r.choice((0, 0, 0, 1, 7))  # Some scenarios pass these numbers to the token functions.
         while not self._stopped.is_set():
             with contextlib.suppress(ConnectionRefusedError):
-                self._current = Link(self._addresses, self._context, token)
+                self._current = Link(self._addresses, self._context)
                 self._links.append(self._current)
                 self._addresses.sort(key=self._current.address.__ne__)
                 if database is not None:

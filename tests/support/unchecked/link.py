@@ -29,7 +29,7 @@ class EndlessAnswer(Exception):
 class Link:
     """All methods raise OSError if the member closes the connection, or is too slow."""
 
-    def __init__(self, addresses: Iterable[str], context: ssl.SSLContext, token: int = 0) -> None:
+    def __init__(self, addresses: Iterable[str], context: ssl.SSLContext) -> None:
         for address in addresses:
             with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
                 plain = stack.enter_context(socket.create_connection((address, _PORT), _CONNECT_SECONDS))
@@ -37,7 +37,7 @@ class Link:
                 self._stream = stack.enter_context(context.wrap_socket(plain))
                 self.address = address
                 found = self._greet(Hello(purpose="identity"))
-                hello = Hello(purpose="client", cluster_uuid=found.cluster_uuid, epoch=found.epoch, token=token)
+                hello = Hello(purpose="client", cluster_uuid=found.cluster_uuid, epoch=found.epoch)
                 if found.leading and self._greet(hello).accepted:
                     self._stream.sendall(wire.HELLO)
                     stack.pop_all()

@@ -115,7 +115,7 @@ def test_active_means_a_member_of_a_cluster_with_a_leader(machine: Machine):
         )
 
     assert out.unit_status == ops.ActiveStatus("leader, 3/3 nodes")
-    assert out.workload_version == "0.4.0"
+    assert out.workload_version == "0.10.0"
 
 
 def test_without_a_leader_the_unit_is_not_active(machine: Machine):

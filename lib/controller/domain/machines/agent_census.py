@@ -55,7 +55,7 @@ class AgentCensus(Poller):
         self._database = database
         self._models = models
         self._expected: dict[str, _Expected] = {}
-        self._sightings = Sightings({}, is_complete=False)
+        self._sightings = Sightings({})
         self._changes: int | None = None
         self._counts: dict[str, dict[str, int]] = {}
         self._lost_since: dict[Agent, float] = {}
@@ -78,7 +78,7 @@ class AgentCensus(Poller):
     async def _read_sightings(self, tx: Transaction) -> tuple[int, Sightings]:
         count = await changes.count(tx.query, presence.SUBJECT)
         if count == self._changes:
-            return count, Sightings(self._sightings.controllers, await presence.is_complete(tx))
+            return count, self._sightings
         return count, await presence.sightings(tx)
 
     async def _refresh(self, alive: Watched) -> None:

@@ -1,7 +1,6 @@
 """The worker that supplies provisioners with their provider, and reports whether this controller can use LXD.
 
-`local-provider` takes precedence over LXD. Controllers on release 0.4.0 know only that setting, so this order makes all
-controllers choose the same provider.
+`local-provider` takes precedence over LXD.
 """
 
 from __future__ import annotations

@@ -21,8 +21,6 @@ from dbaccessor.support import decoding
 
 # The name of the change counter of `controller_agent`.
 SUBJECT: Final = "agent-presence"
-# The first `controller.schema.VERSION` in which controllers report their agents.
-_FIRST_VERSION: Final = 3
 _IN_AGENT_LIST: Final = "(model, tag) IN (SELECT value->>0, value->>1 FROM json_each(?))"
 
 
@@ -30,7 +28,6 @@ class Presence(enum.StrEnum):
     CONNECTED = "connected"
     LOST = "lost"
     NOT_SEEN = "not-seen"
-    UNKNOWN = "unknown"
 
 
 class Agent(NamedTuple):
@@ -49,18 +46,14 @@ class Heartbeat(NamedTuple):
 class Sightings:
     """The agent connections that the controllers have reported.
 
-    `controllers` maps each agent to its controller's id, or to "" if it is lost. `is_complete` is false while any
-    controller runs a version that does not report agents.
+    `controllers` maps each agent to its controller's id, or to "" if it is lost.
     """
 
     controllers: Mapping[Agent, str]
-    is_complete: bool
 
     def presence(self, agent: Agent) -> Presence:
         if self.controllers.get(agent):
             return Presence.CONNECTED
-        if not self.is_complete:
-            return Presence.UNKNOWN
         return Presence.LOST if agent in self.controllers else Presence.NOT_SEEN
 
 
@@ -71,13 +64,7 @@ async def sightings(tx: Transaction, model_uuid: str = "") -> Sightings:
     # If an agent has several rows, the last in this order wins, which is the newest connected one.
     rows = sorted(decoding.from_json(result.scalar(), list[tuple[int, int, str, str, str]]))
     controllers = {Agent(model, tag): controller if connected else "" for connected, _, model, tag, controller in rows}
-    return Sightings(controllers, await is_complete(tx))
-
-
-async def is_complete(tx: Transaction) -> bool:
-    """Return whether every controller's version reports agents. A joining controller has version 0, and no agents."""
-    count_outdated = "SELECT count(*) FROM controller_node WHERE application > 0 AND application < ?"
-    return not (await tx.query(count_outdated, (_FIRST_VERSION,))).scalar()
+    return Sightings(controllers)
 
 
 async def heartbeats(query: Callable[[str], Awaitable[Rows]]) -> dict[str, Heartbeat]:

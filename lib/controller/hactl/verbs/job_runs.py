@@ -84,9 +84,6 @@ def run_job(
     """
     state_dir = context.obj
     seconds = None if slot is None else jobs.parse_slot(slot).timestamp()
-    if wait or slot is not None:
-        # controllerd 0.4.0 would ignore `slot`, so fail early on it.
-        _fetch_runs(state_dir, name=name, model=model, limit=1)
     if wait and any(job.schedule == "always" for job in jobs.ask(state_dir, "/jobs", name=name, model=model)):
         raise Failure(f"job {name} has no schedule, so its run never finishes: do not wait for it")
     statuses = jobs.ask(
@@ -120,8 +117,7 @@ def _await_run(state_dir: Path, job: JobStatus, deadline: float) -> RunStatus:
             state = f"cannot be read ({error})"  # The run may outlive a failover, or a restart of this controller.
         else:
             if not runs:
-                causes = "it was cancelled by a pause or a restore, or picked up by a controller with an older version"
-                raise Failure(f"the run of job {job.name} is not recorded: {causes}; see `hactl jobs`")
+                raise Failure(f"the run of job {job.name} was cancelled by a pause or a restore; see `hactl jobs`")
             if runs[0].outcome not in ("requested", "running"):
                 return runs[0]
             state = "is still in progress" if runs[0].outcome == "running" else "has not started yet"

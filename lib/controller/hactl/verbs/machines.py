@@ -23,7 +23,6 @@ _UNKNOWN = "these instances belong to no machine and are kept until you delete t
 _AGENT_REASONS = {
     "lost": "no controller reports its agent: check the machine and its agentd log",
     "not-seen": "its agent has not connected yet; if this persists, check the machine's agentd log",
-    "unknown": "its agent may be connected to an older controller that does not report agents",
 }
 
 

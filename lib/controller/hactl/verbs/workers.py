@@ -86,7 +86,7 @@ def _change(state_dir: Path, target: str, body: dict[str, Any], wait_seconds: fl
 def _print(state_dir: Path, rollout: Rollout, format: Format) -> None:
     try:
         job_packages = control_client.get(state_dir, "/jobs/packages", dict[str, list[Wheel]])["packages"]
-    except Failure as error:  # This controller is restarting, or runs an earlier version.
+    except Failure as error:  # This controller is restarting.
         job_packages = []
         output.warn(f"cannot list the packages that contain jobs: {error}")
     installed = sorted([*rollout.installed.wheels, *job_packages], key=lambda wheel: wheel.name)

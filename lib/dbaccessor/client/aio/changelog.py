@@ -5,8 +5,7 @@ before ours runs, or skip ours with RAISE(IGNORE). A new schema object gets the 
 create an empty index on the log, the *mark*, right after our triggers. A trigger that comes after the mark is either
 newer than ours, or one of ours that a migration has dropped and recreated.
 
-Version 0.3.0 has only the AFTER triggers, and reads the same log during an upgrade, so their names and the key format
-must not change.
+The triggers and the log are stored in the database, so their names and the key format must not change.
 """
 
 from __future__ import annotations
@@ -23,8 +22,7 @@ KEPT: Final = 100_000
 OPERATIONS: Final = ("insert", "update", "delete")
 # This entry records that the triggers were just created, so earlier changes to the table may be missing.
 BEGAN: Final = "began"
-# This entry records that the next change to the table in `key` may be missing or out of order. Its `name` is LOG so
-# that a 0.3.0 watch, which cannot recreate the triggers, ignores it.
+# This entry records that the next change to the table in `key` may be missing or out of order. Its `name` is LOG.
 DOUBT: Final = "doubt"
 
 # `tag` distinguishes entries that have the same sequence number, as can happen after a restore.

@@ -1,8 +1,7 @@
 """Runs VACUUM on a deleted database, so that every member frees the memory that its pages used.
 
-Unpatched libdqlite, and the engine up to 0.5.0, can crash while taking a snapshot of a database that has shrunk, so the
-leader must know that no member runs either. Until then, the database's name is kept in a table in the controller
-database, where the leader picks it up later (`dbaccessor.member.deleted_databases`).
+If that fails, the database's name is kept in a table in the controller database, where the leader picks it up later
+(`dbaccessor.member.deleted_databases`).
 """
 
 from __future__ import annotations
@@ -35,18 +34,11 @@ _VACUUM: Final = wire.Request(
 async def shrink(connector: Connector, name: str, *, deadline_seconds: float = _MAX_SECONDS) -> bool:
     """Make one attempt to release the free pages of an empty database. Return False if it must be tried again."""
     deadline = asyncio.get_running_loop().time() + min(deadline_seconds, _MAX_SECONDS)
-    dialer = connector.dialer
     try:
         with closing(await connector.to_leader(deadline=deadline)) as connection:
             await connection.prepare(name, writes=True, deadline_seconds=retry.left(deadline))
             if not (await connection.query(_IS_NEEDED, deadline_seconds=retry.left(deadline))).scalar():
                 return True
-            if not (await dialer.ask(dialer.address_of(connection.name))).all_can_shrink:
-                log.info(
-                    "the memory of deleted database %s will not be freed until all members are known to be upgraded",
-                    name,
-                )
-                return False
             await connection.ask(_VACUUM, wire.Result, retry.left(deadline), changes=True)
     except (errors.DbAccessorError, OSError) as error:
         log.info("the memory of deleted database %s will be freed later: %s", name, error)

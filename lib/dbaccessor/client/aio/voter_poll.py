@@ -25,7 +25,7 @@ _DIAL_PAUSE_SECONDS = 0.1
 _TIMEOUT_SECONDS = 0.002
 # For this long, a voter that did not answer in time is asked after the others.
 _DEMOTION_SECONDS = 5.0
-# The pause between two attempts to open a "terms" connection. Each is costly, and voters of older versions refuse all.
+# The pause between two attempts to open a "terms" connection. Each is costly.
 _PAUSE_SECONDS = 2.0
 # Close a connection that has been idle for this long. A little later, the voter's controller would assume that this
 # client is frozen, and would end the connection itself (`dbaccessor.member.proxy.revocation`).

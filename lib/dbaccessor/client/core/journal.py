@@ -9,12 +9,9 @@ from typing import Any, Final, NamedTuple
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result, Rowid
-from dbaccessor.sql.statements import Kind
 
 MAX_BYTES = 16 << 20
 _ENTRY_BYTES: Final = 300
-_MAX_SMALL_BYTES: Final = 1 << 20
-_MAX_SMALL_ROWS: Final = 10
 # In later versions of the format, the output depends on which objects are shared.
 _MARSHAL_VERSION: Final = 2
 
@@ -45,15 +42,6 @@ class Journal:
     def __init__(self) -> None:
         self.entries: list[Entry] | None = []
         self._bytes = 0
-        self._changed_rows = 0
-
-    @property
-    def may_be_large(self) -> bool:
-        """Whether the statements may have changed megabytes. True for any write without a row count, such as DDL."""
-        if self.entries is None or self._bytes > _MAX_SMALL_BYTES or self._changed_rows > _MAX_SMALL_ROWS:
-            return True
-        statements = (entry.call.statement for entry in self.entries)
-        return any(statement.kind is Kind.WRITE and not statement.counts_rows for statement in statements)
 
     def copy(self) -> Journal:
         other = Journal()
@@ -66,10 +54,7 @@ class Journal:
         if self._bytes > MAX_BYTES:
             self.entries = None
         if self.entries is not None:
-            rowid = None
-            if isinstance(outcome, Result):
-                rowid = outcome._rowid
-                self._changed_rows += outcome.rows_affected
+            rowid = outcome._rowid if isinstance(outcome, Result) else None
             self.entries.append(Entry(call, digest(outcome), rowid))
 
 

@@ -13,7 +13,7 @@ from dbaccessor import errors
 from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
-from dbaccessor.dqlite.protocol.calls import Call, Query
+from dbaccessor.dqlite.protocol.calls import Query
 from dbaccessor.dqlite.protocol.wire import Request, RequestType
 from dbaccessor.sql import marks
 from dbaccessor.sql.marks import Anchor, Mark
@@ -74,16 +74,6 @@ async def commit_with(
     """Run `sql`, and commit the open transaction unless that fails."""
     request = Request(RequestType.EXEC_SQL, (0, f"{sql}; COMMIT"), values, header_flag=wire.UNLOCKS)
     await connection.ask(request, wire.Result, deadline_seconds, changes=True)
-
-
-async def commit_single_statement(
-    connection: BaseConnection, call: Call, mark: Mark, deadline_seconds: float
-) -> wire.Result:
-    """Commit an `embeddable` statement in one round trip. After an error, the transaction may still be open."""
-    # The node stops a request at its first error. It reports the counts of the last insert, which is the mark's, so the
-    # statement's own counts are stored in the mark.
-    request = Request(RequestType.EXEC_SQL, (0, f"BEGIN IMMEDIATE; {call.sql}; {mark.insert()}; COMMIT"), call.params)
-    return await commit_and_read_counts(connection, request, mark, deadline_seconds)
 
 
 async def commit_and_read_counts(

@@ -1,10 +1,6 @@
 """A transaction that is replayed on the next leader if its connection is lost before it commits.
 
-| method | commits | on which leader | called by |
-|---|---|---|---|
-| `commit` | the open transaction | any | both clients, at the end of a transaction |
-| `commit_shared` | one autocommit statement, with other clients' | the engine | `sync.writer`, `aio.shared_write` |
-| `commit_on_older_node` | one autocommit statement, alone | one without shared commits | `sync.writer` |
+`commit` commits the open transaction. `commit_shared` commits one autocommit statement, with those of other clients.
 """
 
 from __future__ import annotations
@@ -30,12 +26,6 @@ log = logging.getLogger(__name__)
 NO_LOCK: Final = "the write lock was not granted"
 # A statement or a large commit may be what brought the leader down, so it is not sent to one leader after another.
 MAX_LOSSES: Final = 2
-# A COMMIT takes milliseconds. If it took this long and leadership was lost, the transaction may have been too large.
-_SLOW_COMMIT_SECONDS = 0.2
-_TOO_LARGE: Final = (
-    "on an older or unpatched libdqlite, a transaction that does not reach the other members within 15 times"
-    " network-latency-ms causes an election: write less per transaction, or increase that option"
-)
 _MARK_FAILS: Final = (errors.ERROR, errors.FULL, errors.CONSTRAINT | 5 << 8)  # The last is a NOT NULL constraint.
 _LOST: Final = (errors.NotReady, errors.NotLeader)
 
@@ -203,35 +193,6 @@ class ReplayableTransaction(Generic[_C]):
             self.release(close=error.code & 0xFF != errors.BUSY)
             raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
 
-    async def commit_on_older_node(self, connection: _C, call: Call) -> Result | None:
-        """Like `commit_shared`, but for an `embeddable` statement on an older node. Keeps the connection."""
-        self.connection = connection
-        deadline = self._route.statement_deadline()
-        if connection.needs_separate_begin or connection.has_settings or connection.foreign_keys != self.foreign_keys:
-            return None
-        try:
-            await marking.read_anchor(self._route, connection, self._route.wait_deadline())
-        except _LOST:
-            return None
-        if connection.anchor is None:
-            return None
-        mark = Mark(connection.anchor)
-        counts: wire.Result | None
-        try:
-            counts = await marking.commit_single_statement(
-                connection, call, mark, self._leader_check.seconds_left(deadline)
-            )
-        except errors.Indefinite as error:
-            counts = await self._resolve(connection, mark, error)
-            if counts is None and (connection.has_timed_out or error.code == errors.NOT_RESENT):
-                raise errors.NotReady(f"nothing was committed: {error}", code=errors.NOT_RESENT) from error
-        except errors.DbAccessorError as error:
-            connection.needs_separate_begin = error.code == errors.RANGE
-            with contextlib.suppress(errors.DbAccessorError):
-                await connection.execute("ROLLBACK", deadline_seconds=1)
-            return None
-        return None if counts is None else Result.of(call.statement, counts)
-
     async def run_with_replay(
         self, step: Callable[Concatenate[_C, _P], Awaitable[_T]], *arguments: _P.args, **keywords: _P.kwargs
     ) -> _T:
@@ -303,8 +264,6 @@ class ReplayableTransaction(Generic[_C]):
             raise
 
     async def _run_series(self, connection: _C, calls: Sequence[Call]) -> list[Result] | None:
-        if connection.needs_separate_begin:
-            return None
         return await series.run(connection, calls, self._leader_check.seconds_left(self._route.statement_deadline()))
 
     async def _is_still_open(self, connection: _C) -> bool:
@@ -312,7 +271,6 @@ class ReplayableTransaction(Generic[_C]):
         return connection.usable and await connection.is_in_transaction(deadline_seconds=seconds)
 
     async def _commit(self, connection: _C) -> None:
-        began_at = self._leader_check.now()
         deadline = self._route.wait_deadline()
         mark = Mark(connection.anchor) if self._wrote and connection.anchor is not None else None
         try:
@@ -332,19 +290,17 @@ class ReplayableTransaction(Generic[_C]):
             # If COMMIT succeeds, the node has led since BEGIN: a node that loses leadership closes the database.
             await connection.execute("COMMIT", deadline_seconds=self._leader_check.seconds_left(deadline))
         except errors.Indefinite as error:
-            is_slow = self._journal.may_be_large and self._leader_check.now() - began_at >= _SLOW_COMMIT_SECONDS
-            doubt = errors.Indefinite(f"{error}; {_TOO_LARGE}" if is_slow else str(error), code=error.code)
             if self._wrote and mark is None:
-                raise doubt from error
-            if mark is None or await self._resolve(connection, mark, doubt) is None:
-                raise errors.NotReady(f"nothing was committed: {doubt}", code=error.code) from error
+                raise
+            if mark is None or await self._resolve(connection, mark, error) is None:
+                raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
 
     async def _prepare_mark(self, connection: _C, mark: Mark, deadline: float) -> str:
         """Return the mark's SQL. The leader may skip the mark only if the transaction's outcomes are confirmed.
 
         A group that has changed rows needs no confirmation, because its mark changes a page, which requires a majority.
         """
-        may_skip = connection.skips_marks and not self._group_has_changed_rows
+        may_skip = not self._group_has_changed_rows
         if may_skip and self._must_confirm:
             await self._leader_check.confirm(connection, deadline=deadline)
         return mark.insert(if_changed=may_skip)

@@ -21,7 +21,7 @@ from dbaccessor import errors
 from dbaccessor.client.core import marking
 from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.base_connection import SHARING_FUNCTION, BaseConnection
+from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call, Query, encode
 from dbaccessor.dqlite.protocol.results import Result, Rows, TypedResult
 from dbaccessor.sql import tokens
@@ -33,11 +33,12 @@ LOCK_WAIT_SECONDS: Final = 1.0
 # The node's code for rows that do not fit into a mark.
 _SQLITE_FORMAT: Final = 24
 _MAX_UNSHARED: Final = 1000
+SHARING_FUNCTION: Final = "ha_controller_shared_outcome"  # See engine/src/shared_commit.c.
 _LAST_OUTCOME: Final = Query(f"SELECT {SHARING_FUNCTION}()")
 
 
 def is_possible(connection: BaseConnection, statement: Statement) -> bool:
-    return connection.shares_commits and statement.counts_rows and hash(statement.sql) not in connection.unshared
+    return statement.counts_rows and hash(statement.sql) not in connection.unshared
 
 
 async def commit(
@@ -51,7 +52,7 @@ async def commit(
     returning = call.statement.returning
     mark_sql = mark.insert(
         inserted=f"{SHARING_FUNCTION}()" if returning else "last_insert_rowid()",
-        if_changed=connection.skips_marks and mark.after is None,  # Within a chain, the next write needs this mark.
+        if_changed=mark.after is None,  # Within a chain, the next write needs this mark.
     )
     sql = f"BEGIN IMMEDIATE; SHARE {math.ceil(limit_seconds * 1000)} {_without_last_comment(call.sql)}; {mark_sql}"
     request = wire.Request(wire.RequestType.EXEC_SQL, (0, sql), call.params, wire.SHARES)

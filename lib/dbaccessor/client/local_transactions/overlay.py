@@ -26,7 +26,6 @@ from dbaccessor.dqlite import udf_loader
 from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import NO_ROWS, Result, TypedResult
-from dbaccessor.sql import wide_rows
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.support import interruptions
@@ -49,12 +48,11 @@ _SETTINGS: Final = (
     "PRAGMA secure_delete = FAST",  # Otherwise, each freed page would count as changed.
 )
 _CALLS_HOST: Final = "a statement uses a function or collation that is not built into SQLite"
-_WITHOUT_CLOCK: Final = "the leader runs an older version or its clock was recently out of sync"
+_WITHOUT_CLOCK: Final = "the leader's clock was recently out of sync"
 _OBSTACLES: Final = {
     engine_overlay.DEPENDS_ON_CONNECTION: "a statement or its schema depends on connection state",
     engine_overlay.DEPENDS_ON_HOST: _CALLS_HOST,
     engine_overlay.DEPENDS_ON_MODULE: "a write uses a virtual table module other than FTS5",
-    engine_overlay.DEPENDS_ON_FTS5: f"a write uses a full-text index, and {_WITHOUT_CLOCK}",
 }
 
 
@@ -67,7 +65,7 @@ def obstacle_in(statement: Statement) -> str | None:
     is_query = statement.verb in ("SELECT", "VALUES")
     if not is_query and not statement.counts_rows and statement.kind is not Kind.SAVEPOINT:
         return f"{statement.verb} runs on the leader"
-    if statement.may_yield_nul or statement.width is wide_rows.Width.EXCEEDS:
+    if statement.may_yield_nul:
         return "the leader may reject a statement's result"
     return None
 
@@ -270,7 +268,7 @@ class Overlay:
         finally:
             self._guard.cpu_deadline = math.inf
         self._check_repeatable(is_query=is_query, may_call_python=may_call_python)
-        if isinstance(rows, PartWithInvalidText) or len(columns) > wide_rows.MAX_COLUMNS:
+        if isinstance(rows, PartWithInvalidText):
             raise sqlite3.NotSupportedError("only the leader can return this statement's result")
         return self._make_result(call.statement, rows, columns)
 
@@ -311,8 +309,6 @@ class Overlay:
         dependencies = self._state.dependencies
         if may_call_python:
             dependencies &= ~engine_overlay.DEPENDS_ON_HOST
-        if self._recording.has_leaders_clock:  # Otherwise it may run 0.6.0, whose digest covers the index's pages.
-            dependencies &= ~engine_overlay.DEPENDS_ON_FTS5
         for dependency, obstacle in _OBSTACLES.items():
             if dependencies & dependency:
                 raise sqlite3.NotSupportedError(obstacle)

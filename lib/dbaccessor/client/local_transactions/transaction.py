@@ -26,11 +26,10 @@ from dbaccessor.client.sync.route import SessionRoute
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql.statements import GRANT_FUNCTION, Kind, Statement
+from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
-_OLD_LEADER: Final = "the leader runs an older version or a distribution's libdqlite"
 _CLOCK_CHECK_MICROSECONDS: Final = 60_000_000
 _LOST: Final = "it lost its original connection to the leader"
 # Each write has run on the replica in a tenth of this time. The leader may be slower, and compiles each one again.
@@ -142,16 +141,14 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         """Take the write lock, and ask the leader for its state in the same round trip."""
         replica_client = self._replica_client
         self._lock_for_replica = None
-        if replica_client is not None and connection.lacks_grants:
-            self._leave_replica(_OLD_LEADER)
-        if replica_client is None or connection.lacks_grants:
+        if replica_client is None:
             await super()._lock(connection, deadline)
             return
         await marking.read_anchor(self._route, connection, deadline)
         if connection.anchor is None:
             await marking.lock(self._route, connection, deadline)  # This creates the commit mark table.
             await connection.execute("ROLLBACK", deadline_seconds=self._leader_check.seconds_left(deadline))
-        with_time = connection.replays_time_and_randomness and self._overlays.records_inputs
+        with_time = self._overlays.records_inputs
         if with_time:
             await self._compare_clocks(connection, deadline)
         witness_terms: dict[str, int] = {}
@@ -162,11 +159,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             deadline_seconds=self._leader_check.seconds_left(deadline),
         )
         if isinstance(answer, errors.Refused):
-            if GRANT_FUNCTION not in str(answer):  # The error may have ended the transaction.
-                raise errors.NotReady(str(answer))
-            connection.lacks_grants = True
-            self._leave_replica(_OLD_LEADER)
-        elif (grant := Grant.decode(*answer.rows[0])) is None or connection.anchor is None:
+            raise errors.NotReady(str(answer))  # The error may have ended the transaction.
+        if (grant := Grant.decode(*answer.rows[0])) is None or connection.anchor is None:
             self._leave_replica("the membership is changing or the database is full", is_transient=True)
         else:
             grant, connection.clock_skew_microseconds = grant.correct_clock(

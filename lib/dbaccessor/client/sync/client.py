@@ -30,8 +30,7 @@ from dbaccessor.client.sync.transaction import SyncTransaction
 from dbaccessor.client.sync.wait_queue import WaitQueue
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import Member
-from dbaccessor.dqlite.workarounds import interrupts
-from dbaccessor.network.dial import DialError, RefusedByPeer
+from dbaccessor.network.dial import DialError, RefusedByPeer, Unsupported
 from dbaccessor.state.hint_socket import HasDatabase
 from dbaccessor.support import blocking
 
@@ -207,16 +206,17 @@ class Client:
         # Opening would create a misspelled database, which no backup would contain.
         self._call(lambda: self.require_database(database, deadline))
         dialer = self.connector.dialer
-        token = interrupts.new_token()
         caller = dialer.caller
         try:
-            stream = dialing.open_socket(dialer, caller, name, "client", token, is_extra)
+            stream = dialing.open_socket(dialer, caller, name, "client", is_extra)
+        except Unsupported as error:
+            raise errors.Refused(str(error)) from error
         except DialError as error:
             if is_extra and isinstance(error, RefusedByPeer):
                 self._window.narrow()
                 raise write_window.ExtraConnectionRefused(str(error)) from error
             raise errors.NotReady(f"no leader could be reached: {error}") from error
-        connection = SyncConnection(stream, name, caller, self._find_leader, token)
+        connection = SyncConnection(stream, name, caller, self._find_leader)
         if is_extra:
             connection.expires_at = time.monotonic() + write_window.EXTRA_CONNECTION_SECONDS
         return connection

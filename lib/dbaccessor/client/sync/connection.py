@@ -1,8 +1,4 @@
-"""Sends the requests of `dbaccessor.dqlite.protocol.base_connection` over a blocking socket. `run_blocking` runs one.
-
-A connection always goes through the leader's proxy, which drains the rest of a response if the connection closes
-partway through it.
-"""
+"""The blocking driver for `dbaccessor.dqlite.protocol.base_connection`. `run_blocking` runs a request."""
 
 from __future__ import annotations
 
@@ -60,9 +56,9 @@ class SyncConnection(BaseConnection):
     failures = (Disconnected, wire.ProtocolError)
 
     def __init__(
-        self, stream: socket.socket, name: str, caller_identity: object, find_leader: Callable[[], str], token: int = 0
+        self, stream: socket.socket, name: str, caller_identity: object, find_leader: Callable[[], str]
     ) -> None:
-        super().__init__(name, caller_identity, token)
+        super().__init__(name, caller_identity)
         self.used_at = time.monotonic()
         self.has_failed = False  # Whether the node has closed the connection or stopped responding.
         self.is_silent = False  # Whether the answer to a heartbeat is overdue.

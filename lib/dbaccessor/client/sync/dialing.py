@@ -6,19 +6,17 @@ import contextlib
 import socket
 
 from dbaccessor.network import dial, handshake, lookup
-from dbaccessor.network.dial import Caller, Dialer, DialError, RefusedByPeer
+from dbaccessor.network.dial import Caller, Dialer, DialError, RefusedByPeer, Unsupported
 from dbaccessor.network.handshake import Hello, Purpose
 from dbaccessor.network.lookup import Endpoint
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.identity import controller_of
 
 
-def open_socket(
-    dialer: Dialer, caller: Caller, name: str, purpose: Purpose, token: int = 0, is_extra: bool = False
-) -> socket.socket:
+def open_socket(dialer: Dialer, caller: Caller, name: str, purpose: Purpose, is_extra: bool = False) -> socket.socket:
     """Return a socket to the node `name`, whose controller has accepted `purpose`. Raises DialError."""
     address = dialer.address_of(name)
-    hello = caller.hello(purpose, target=name, token=token, is_extra=is_extra)
+    hello = caller.hello(purpose, target=name, is_extra=is_extra)
     try:
         targets = lookup.resolve_blocking(
             address, dialer.book.port, dialer.lookup_seconds, local_only=dialer.local_only
@@ -27,7 +25,7 @@ def open_socket(
             with contextlib.suppress(OSError, EOFError):
                 return _open(dialer, endpoint, hello)
         return _open(dialer, targets[-1], hello)
-    except RefusedByPeer:
+    except (RefusedByPeer, Unsupported):
         raise
     except (OSError, EOFError, BadCredentials) as error:
         raise DialError(f"{name} at {address}: {dial.describe(error)}") from error

@@ -135,7 +135,7 @@ class Snapshot:
         route = self._route
         route.close_borrowed()
         connection = route.borrow(deadline, writes=False)
-        verdict = _value_of(await self._ask(connection, _ADMIT))  # A leader of 0.4.0 or earlier has no gate.
+        verdict = _value_of(await self._ask(connection, _ADMIT))
         if verdict not in (None, Verdict.ENTER):
             route.release(connection)
             if verdict == Verdict.COMMIT:

@@ -101,9 +101,6 @@ class Writer:
                 is_recent=is_recent,
                 has_quorum=self._route.has_quorum,
             )
-        elif call.statement.embeddable and is_recent and self._lock_queue.is_empty():
-            result = await replayable.commit_on_older_node(connection, call)
-            replayable.release()
         else:
             self._route.release(connection)
         return result

@@ -8,7 +8,6 @@ Only `dbaccessor.member.leader.change_gate` changes members and roles.
 
 from __future__ import annotations
 
-import contextlib
 import math
 from collections.abc import Callable
 
@@ -19,39 +18,28 @@ from dbaccessor.dqlite.protocol.results import Result, Rows, Sink
 from dbaccessor.dqlite.protocol.upserts import PreviousRowid
 from dbaccessor.dqlite.protocol.wire import Member, RequestType, Value
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
-from dbaccessor.dqlite.workarounds import interrupts
-from dbaccessor.sql import counters, statements, wide_rows
-from dbaccessor.sql.marks import CHANGES_FUNCTION, Anchor
+from dbaccessor.sql import counters, statements
+from dbaccessor.sql.marks import Anchor
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind
-from dbaccessor.sql.wide_rows import Width
+from dbaccessor.support import compatible_versions
 
-KEEP_PAGES = wire.Request(RequestType.EXEC_SQL, (0, "PRAGMA cache_spill = OFF"))
 # The protocol does not report whether a transaction is open. If one is, BEGIN fails with the message below.
 PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
 _ROLLBACK = Call(statements.read("ROLLBACK"), ()).request
-# Only a node that can share a commit has this function (engine/src/shared_commit.c).
-SHARING_FUNCTION = "ha_controller_shared_outcome"
+# These select the connection's thread pool on the node. Only the engine returns 1 (engine/src/client_sql.c).
+DECLARE_READER = f"SELECT {statements.TOKEN_FUNCTION}(0)"
+DECLARE_WRITER = f"SELECT {statements.WRITER_TOKEN_FUNCTION}(0), {counters.FUNCTION}(0)"
 
 
 class BaseConnection(WireConnection):
-    """One connection to the node `name`. `caller_identity` is the caller's cluster and epoch at the time of connecting.
+    """One connection to the node `name`. `caller_identity` is the caller's cluster and epoch when it connected."""
 
-    `token` is the one in the connection's Hello (`dbaccessor.dqlite.workarounds.interrupts`), or 0.
-    """
-
-    def __init__(self, name: str, caller_identity: object, token: int) -> None:
+    def __init__(self, name: str, caller_identity: object) -> None:
         super().__init__()
         self.name = name
         self.caller_identity = caller_identity
-        self.needs_separate_begin = False  # libdqlite 1.18.1 refuses parameters in a request with several statements.
-        self.lacks_grants = False  # Whether the node cannot serve a transaction that runs on the replica.
-        self.shares_commits = False
-        self.skips_marks = False  # Whether the node can omit the mark of a transaction that changed nothing.
-        self.replays_time_and_randomness = (
-            False  # Whether the node can replay writes with a replica's timestamps and random bytes.
-        )
         self.unshared: set[int] = set()  # Hashes of statements whose RETURNING rows did not fit in a mark.
         self.foreign_keys = True
         self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
@@ -59,63 +47,20 @@ class BaseConnection(WireConnection):
         self.anchored_at = 0.0
         self.expires_at = math.inf  # After this time, the pool closes the connection instead of reusing it.
         self.previous_rowid = PreviousRowid()
-        self._token = token
-        self._is_enlarged = False
         self._knows_schema = False  # Whether the schema was refreshed since the transaction began.
 
     async def prepare(self, database: str, *, writes: bool, deadline_seconds: float) -> None:
         """Open the database for a client's statements. After any error, the connection is closed."""
         try:
             await self.open_database(database, deadline_seconds=deadline_seconds)
-            if writes:
-                await self._detect_features(deadline_seconds)
-                if not self.shares_commits:  # Otherwise the node is our engine, which always keeps the pages.
-                    await self.allow_partial_rollback(deadline_seconds=deadline_seconds)
-                await self._separate_rowids(deadline_seconds)
-            await self.allow_interrupts(writes=writes, deadline_seconds=deadline_seconds)
+            declaration = encode_query(DECLARE_WRITER if writes else DECLARE_READER, ())
+            if (await self.ask_rows(declaration, deadline_seconds)).rows[0][0] != 1:
+                raise errors.Refused(
+                    f"{self.name} runs an old version or an unpatched libdqlite: {compatible_versions.REMEDY}"
+                )
         except BaseException:
             self.close()
             raise
-
-    async def _detect_features(self, seconds: float) -> None:
-        """Detect the engine's features by calling one function added in 0.6.0 and one added in 0.7.0.
-
-        SQLite's error names the first function that is missing.
-        """
-        try:
-            await self.ask_rows(encode_query(f"SELECT {SHARING_FUNCTION}(), {CHANGES_FUNCTION}()", ()), seconds)
-        except errors.Refused as error:
-            self.shares_commits = CHANGES_FUNCTION in str(error)
-            if not self.shares_commits and SHARING_FUNCTION not in str(error):
-                raise
-        else:
-            self.shares_commits = True
-            self.skips_marks = True
-            self.replays_time_and_randomness = True
-
-    async def _separate_rowids(self, seconds: float) -> None:
-        try:
-            await self.ask_rows(encode_query(counters.SET_ROWID, (0,)), seconds)
-            self.previous_rowid.can_clear = True
-        except errors.Refused as error:
-            if counters.FUNCTION not in str(error):
-                raise
-
-    async def allow_interrupts(self, *, writes: bool = False, deadline_seconds: float | None = None) -> None:
-        """Let the node interrupt a running statement when this connection closes.
-
-        Without `writes`, the connection must never write. With `writes`, the node also aborts a transaction that grows
-        too large. Calling `allow_partial_rollback` afterwards would disable that.
-        """
-        if self._token:
-            self._only_reads = not writes
-            with contextlib.suppress(errors.Refused):  # A node of an earlier version lacks the function.
-                request = encode_query(interrupts.query(writes=writes), (self._token,))
-                self.refreshes_schema = (await self.ask_rows(request, deadline_seconds)).rows == ((1,),)
-
-    async def allow_partial_rollback(self, *, deadline_seconds: float | None = None) -> None:
-        """Make it safe to continue after ROLLBACK TO or a failed statement, even on a node without `sqlite_hooks`."""
-        await self.ask(KEEP_PAGES, wire.Result, deadline_seconds)
 
     async def leader(self, *, deadline_seconds: float | None = None) -> tuple[int, str] | None:
         """Return the id and name of the leader that this node knows, or None. Only voters know the leader."""
@@ -142,7 +87,7 @@ class BaseConnection(WireConnection):
     async def open_database(self, name: str, *, deadline_seconds: float | None = None) -> None:
         """Open a database, and create it if it is missing. A connection can open only one database.
 
-        Only the leader can do this. With libdqlite 1.18.1, other nodes report success, but refuse the first statement.
+        Only the leader can do this.
         """
         if not statements.is_database_name(name):
             raise errors.Refused(
@@ -164,10 +109,7 @@ class BaseConnection(WireConnection):
             self.previous_rowid.forget_schema()
         async with self.conversation(deadline_seconds, changes=True):
             self.send(request)
-            response = await self.receive()
-            if isinstance(response, wire.Failure) and response.code == errors.ERROR and statement.verb == "COMMIT":
-                response = await self._find_cause(response)
-            counts = self.expect(response, wire.Result, changes=True)
+            counts = self.expect(await self.receive(), wire.Result, changes=True)
             self._knows_schema |= takes_lock
             return Result.of(statement, counts)
 
@@ -280,11 +222,9 @@ class BaseConnection(WireConnection):
         """
         statement = call.statement
         self.has_settings |= statement.changes_setting
-        if statement.width is not Width.FITS:
-            await self._enlarge(seconds)
         before: pipeline.Requests = ()
         after = b""
-        needs_stable_schema = statement.needs_description or statement.wants_types
+        needs_stable_schema = statement.has_implicit_columns or statement.may_yield_nul or statement.wants_types
         if needs_stable_schema and statement.kind is Kind.READ and not in_transaction:
             before = pipeline.HOLD
             after = pipeline.RELEASE
@@ -294,21 +234,14 @@ class BaseConnection(WireConnection):
             self.previous_rowid.forget_schema()
         async with self.conversation(seconds, changes=False, is_statement=True):
             try:
-                self.has_pipelined_queries = statement.kind is Kind.READ or statement.returning
                 outcome_and_members = await pipeline.run_between(
                     self, before, call, after, sink, sent, self.previous_rowid
                 )
-                self.has_pipelined_queries = False
                 self._knows_schema |= bool(before)
             except BaseException:
                 self.close()
                 raise
         return outcome_and_members
-
-    async def _enlarge(self, seconds: float | None) -> None:
-        if not self._is_enlarged:
-            await self.ask_rows(encode_query(wide_rows.ENLARGE, ()), seconds)
-            self._is_enlarged = True
 
     async def answer_as_leader(
         self,
@@ -337,11 +270,7 @@ class BaseConnection(WireConnection):
         """Validate a batch, and return the SQL to send for its query `ask`. Raises Refused if it cannot be encoded."""
         encode_query(max(write, ask, key=len), (argument,))
         statement = statements.read(ask)
-        if statement.width is not Width.FITS:
-            await self._enlarge(deadline_seconds)
-        if not statement.needs_description:
+        if not statement.may_yield_nul:
             return ask
         async with self.conversation(deadline_seconds, changes=False):
-            self.send(encode_query(wide_rows.QUERY, (ask,)))
-            names = await pipeline.read_description(self)
-        return pipeline.narrow(statement, names)[0]
+            return (await pipeline.guard_against_nul(self, (), statement))[0]

@@ -13,7 +13,6 @@ from dbaccessor.dqlite.protocol import batch, results, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Query
 from dbaccessor.dqlite.protocol.wire import Member, Role, Value
-from dbaccessor.dqlite.workarounds import draining, interrupts
 from dbaccessor.support import transports
 
 __all__ = ["SLOW_SECONDS", "Connection", "Member", "Query", "Role", "Value"]
@@ -42,9 +41,8 @@ class Connection(BaseConnection):
         deadline_seconds: float,
         name: str = "",
         caller_identity: object = None,
-        token: int = 0,
     ) -> None:
-        super().__init__(name, caller_identity, token)
+        super().__init__(name, caller_identity)
         self.on_slow: Callable[[], None] = lambda: None
         self._deadline_seconds = deadline_seconds
         self._writer = writer
@@ -84,14 +82,10 @@ class Connection(BaseConnection):
         if not self.usable:
             return
         self.usable = False
-        if self.querying or self.has_pipelined_queries:
-            draining.leave(self._writer)
-        else:
-            if self._socket is not None and self._pid == os.getpid():
-                transports.stop_sending(self._socket.fileno())  # A forked child's copy must not keep the write lock.
-            # Abort, because the transport's close() waits until all bytes are sent: forever, if the node is frozen.
-            transports.abort(self._writer.transport)
-        interrupts.abandon(self._token, self._loop)  # If the node is in another process, its proxy does this.
+        if self._socket is not None and self._pid == os.getpid():
+            transports.stop_sending(self._socket.fileno())  # A forked child's copy must not keep the write lock.
+        # Abort, because the transport's close() waits until all bytes are sent: forever, if the node is frozen.
+        transports.abort(self._writer.transport)
 
     async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
         seconds = self._deadline_seconds if deadline_seconds is None else deadline_seconds

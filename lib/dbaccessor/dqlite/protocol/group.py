@@ -17,7 +17,6 @@ from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql.statements import Statement
-from dbaccessor.sql.wide_rows import Width
 
 # The node's function fails with VIOLATED while a deferred foreign key is violated, because a later write could hide the
 # violation. It also resets `last_insert_rowid()` for the next caller.
@@ -41,7 +40,7 @@ class _Responses(NamedTuple):
 
 def fits(statement: Statement) -> bool:
     """Return whether a statement that `counts_rows` can run in a group. OR ROLLBACK would undo the other writes."""
-    return statement.width is Width.FITS and "rollback" not in statement.sql.lower()
+    return "rollback" not in statement.sql.lower()
 
 
 async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float) -> list[Result | errors.Refused]:
@@ -50,8 +49,6 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
     The failed write and those after it have no effect. After any exception, the transaction must be rolled back. Only
     after Indefinite may one of these writes have been committed.
     """
-    if not connection.previous_rowid.can_clear:
-        raise errors.Refused("a node older than 0.5.0 would report another caller's rowid")
     savepoints = [f"ha_controller_write_{next(_numbers)}" for _ in calls]
     check = wire.encode(_request(f"SELECT 1 WHERE {CHECK_FUNCTION}()"))
     requests = b"".join(
@@ -59,10 +56,8 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
         for savepoint, call in zip(savepoints, calls, strict=True)
     )
     async with connection.conversation(seconds, changes=False):
-        connection.has_pipelined_queries = True
         connection.send(requests)
         all_responses = [await _read_responses(connection, call) for call in calls]
-        connection.has_pipelined_queries = False
     _require_savepoints(all_responses)
     outcomes: list[Result | errors.Refused] = []
     for savepoint, responses in zip(savepoints, all_responses, strict=True):

@@ -9,25 +9,24 @@ only when a statement opens a table. That is too late in three cases:
 
 REFRESH is therefore sent before the statement, in the same round trip. Within a transaction, the schema then stays
 fixed. To save a response, a write transaction refreshes the schema in the request that takes the write lock, and a
-query carries the REFRESHES mark instead if the node supports it. Outside a transaction, a query whose columns depend on
+query carries the REFRESHES mark instead. Outside a transaction, a query whose columns depend on
 the schema runs between HOLD and RELEASE.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import MEMBERS, Call, encode_query
-from dbaccessor.dqlite.protocol.results import Result, Rows, Sink, TypedResult
+from dbaccessor.dqlite.protocol.results import Result, Sink, TypedResult
 from dbaccessor.dqlite.protocol.upserts import PreviousRowid
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
-from dbaccessor.sql import nul_text, wide_rows
+from dbaccessor.sql import nul_text, result_columns
 from dbaccessor.sql.statements import Kind, Statement
-from dbaccessor.sql.wide_rows import Width
 
 Requests = tuple[bytes, ...]
 
@@ -47,13 +46,6 @@ RELEASE: Final = _requests("RELEASE one_schema")[0]
 _MEMBERS = wire.encode(MEMBERS)
 
 
-class _Plan(NamedTuple):
-    """The request for a call. If it renames the columns, `columns` has their real names."""
-
-    request: bytes
-    columns: tuple[str, ...] | None = None
-
-
 async def run_between(
     connection: WireConnection,
     before: Requests,
@@ -68,17 +60,18 @@ async def run_between(
     The requests `before` must succeed, and so must `after`, which is one request or empty. `sent` is called once the
     statement is sent.
     """
-    plan: _Plan | errors.Refused = _Plan(call.request)
-    if call.statement.needs_description:
-        plan = await _plan(connection, before, call)
+    request = call.request
+    columns = None
+    if call.statement.may_yield_nul:
+        sql, columns = await guard_against_nul(connection, before, call.statement)
+        request = encode_query(sql, call.params)
         before = ()
-    elif before is REFRESH and connection.refreshes_schema and call.statement.kind is Kind.READ:
-        plan = _Plan(wire.with_header_flag(call.request, wire.REFRESHES))
+    elif before is REFRESH and call.statement.kind is Kind.READ:
+        request = wire.with_header_flag(request, wire.REFRESHES)
         before = ()
-    request = plan.request if isinstance(plan, _Plan) else b""
     rowid_query = previous_rowid.query_before(call.statement) if call.statement.wants_own_rowid else b""
     # The types query comes last. If it failed and ended the transaction, a write after it would autocommit.
-    types_query = encode_query(wide_rows.TYPES_QUERY, (call.sql,)) if call.statement.wants_types else b""
+    types_query = encode_query(result_columns.TYPES_QUERY, (call.sql,)) if call.statement.wants_types else b""
     # The node lists the members first, and then runs the query, which fails if the node has stepped down.
     connection.send(
         (b"" if sent is None else _MEMBERS) + b"".join(before) + rowid_query + request + types_query + after
@@ -91,7 +84,7 @@ async def run_between(
     rowid_value = (await connection.read_rows()).scalar() if rowid_query else None
     outcome: Result | errors.DbAccessorError
     try:
-        outcome = await connection.read_result(call.statement, plan.columns, sink) if isinstance(plan, _Plan) else plan
+        outcome = await connection.read_result(call.statement, columns, sink)
     except errors.DbAccessorError as error:
         if connection.querying or not connection.usable:
             raise
@@ -111,10 +104,12 @@ async def _read_types(
 ) -> Result | errors.DbAccessorError:
     """Read the response to TYPES_QUERY, and add it to the statement's result."""
     rows: list[tuple[Any, ...]] = []  # Without a sink, this row would count as a part of a large result.
-    has_types = await read_description(connection, rows.extend) is not None
-    if not has_types or not isinstance(outcome, Result):
+    await connection.read_rows(rows.extend)
+    if not isinstance(outcome, Result):
         return outcome
-    return TypedResult(outcome.last_insert_id, outcome.rows_affected, outcome.returned, wide_rows.decode(rows[0][0]))
+    return TypedResult(
+        outcome.last_insert_id, outcome.rows_affected, outcome.returned, result_columns.decode(rows[0][0])
+    )
 
 
 async def _read_success(connection: WireConnection, requests: Requests) -> None:
@@ -122,42 +117,17 @@ async def _read_success(connection: WireConnection, requests: Requests) -> None:
         connection.expect(await connection.receive(), wire.Result, changes=False)
 
 
-async def _plan(connection: WireConnection, before: Requests, call: Call) -> _Plan | errors.Refused:
-    """Ask the node for the statement's columns. Return what to send, or why nothing may be sent."""
-    statement = call.statement
-    connection.send(b"".join(before) + encode_query(wide_rows.QUERY, (statement.sql,)))
+async def guard_against_nul(
+    connection: WireConnection, before: Requests, statement: Statement
+) -> tuple[str, tuple[str, ...] | None]:
+    """Ask the node for the query's columns. Return the `nul_text.guarded` query, and the columns' real names.
+
+    A query that does not compile is returned unchanged, so that the node reports its error.
+    """
+    connection.send(b"".join(before) + encode_query(result_columns.QUERY, (statement.sql,)))
     await _read_success(connection, before)
-    names = await read_description(connection)
-    try:
-        sql, columns = narrow(statement, names)
-    except errors.Refused as refusal:
-        return refusal
-    request = call.request if columns is None else encode_query(sql, call.params)
-    return _Plan(request, columns)
-
-
-async def read_description(connection: WireConnection, sink: Sink | None = None) -> Rows | None:
-    """Return the result of a `wide_rows` query, or None if the node is too old to have the function."""
-    try:
-        return await connection.read_rows(sink)
-    except errors.Refused as error:
-        if wide_rows.FUNCTION not in str(error):
-            raise
-        return None
-
-
-def narrow(statement: Statement, names: Rows | None) -> tuple[str, tuple[str, ...] | None]:
-    """Return what `wide_rows.narrow` returns, with a guard against NUL where it is needed. Raises Refused."""
-    if names is None:
-        if statement.width is Width.EXCEEDS:
-            raise wide_rows.too_long()
-        if statement.may_yield_nul:
-            raise nul_text.refusal()
-        return statement.sql, None
-    narrowed = wide_rows.narrow(statement.sql, names.scalar(), is_query=not statement.returning)
-    if statement.may_yield_nul and (columns := wide_rows.decode(names.scalar())):
-        return nul_text.guarded(statement.sql, len(columns)), columns
-    return narrowed
+    columns = result_columns.decode((await connection.read_rows()).scalar())
+    return (nul_text.guarded(statement.sql, len(columns)), columns) if columns else (statement.sql, None)
 
 
 def result_of(outcome: Result | errors.DbAccessorError) -> Result:

@@ -16,10 +16,9 @@ from dbaccessor.sql.statements import Statement
 
 
 class PreviousRowid:
-    """Tracks the previous insert's rowid on one connection. `can_clear` is False for nodes older than 0.5.0."""
+    """Tracks the previous insert's rowid on one connection."""
 
     def __init__(self) -> None:
-        self.can_clear = False
         self._is_unread_by_schema = False  # Cached, because searching a large schema takes longer than the upsert.
 
     def forget_schema(self) -> None:
@@ -28,7 +27,7 @@ class PreviousRowid:
 
     def query_before(self, upsert: Statement) -> bytes:
         """Return the query to send before the upsert, which clears or reads the previous rowid."""
-        if not self.can_clear or counters.ROWID in upsert.called_counters:
+        if counters.ROWID in upsert.called_counters:
             return encode_query(counters.READ_ROWID, ())
         return encode_query(counters.CLEAR_ROWID if self._is_unread_by_schema else counters.CLEAR_UNREAD_ROWID, ())
 

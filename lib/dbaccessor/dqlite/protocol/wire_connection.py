@@ -11,11 +11,9 @@ from typing import NamedTuple, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.calls import LEADER, encode, encode_query
+from dbaccessor.dqlite.protocol.calls import encode
 from dbaccessor.dqlite.protocol.results import NO_COLUMNS, NO_ROWS, Result, Rows, Sink
 from dbaccessor.dqlite.protocol.wire import Value
-from dbaccessor.dqlite.workarounds import interrupts
-from dbaccessor.sql import wide_rows
 from dbaccessor.sql.statements import Kind, Statement
 
 # libdqlite's error for a write with RETURNING that was sent as EXEC_SQL. After this error the connection still holds
@@ -41,11 +39,8 @@ class WireConnection:
         self.usable = True  # Once it is False, it stays False.
         self.has_timed_out = False  # Whether the connection was closed because a request timed out.
         self.querying = False  # Whether the node may still have to send parts of a response.
-        self.has_pipelined_queries = False  # Whether queries are pipelined after the current request.
         self.asked_at = 0.0  # When the current request began.
         self.led_at = 0.0  # The last time at which the node is known to have been the leader.
-        self.refreshes_schema = False  # Whether the node supports the REFRESHES mark.
-        self._only_reads = False
 
     # A driver must implement the next six methods, and may override the three after them.
 
@@ -121,34 +116,18 @@ class WireConnection:
             if isinstance(response, wire.Failure) and response.message == NO_COLUMNS:
                 self.querying = False
                 return NO_ROWS
-            if isinstance(response, wire.Failure) and response.code == errors.INTERRUPT:
-                response = await self._find_cause(response)
             self.querying = isinstance(response, wire.RowsPart) and not response.done
             part = self.expect(response, wire.RowsPart, changes=False)
             (sink or rows.extend)(part.rows)
             if part.done:
                 return Rows(part.columns, tuple(rows))
             self.led_at = self.now()
-            if not part.rows:
-                # If the column names do not fit into a page, the node repeats this empty part forever.
-                self.querying = False
-                self.close()
-                raise wide_rows.too_long()
             if sink is None:
                 try:
                     self.check_result_size()
                 except errors.Refused:
                     self.close()
                     raise
-
-    async def _find_cause(self, failure: wire.Failure) -> wire.Failure:
-        """Return READER_ENDED if the leader aborted this read, or else `failure`. Discards all pending responses."""
-        if self._only_reads:
-            self.send(encode_query(interrupts.ASK_CAUSE, ()) + encode(LEADER))
-            while not isinstance(response := await self.receive(), wire.Server):
-                if isinstance(response, wire.Failure) and response.code == errors.READER_ENDED:
-                    failure = response
-        return failure
 
     async def read_result(
         self, statement: Statement, columns: tuple[str, ...] | None = None, sink: Sink | None = None

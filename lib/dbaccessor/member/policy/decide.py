@@ -32,6 +32,7 @@ from dbaccessor.member.policy import (
     remedies,
     single_member,
     tentative_epoch,
+    unsupported_peers,
 )
 from dbaccessor.member.policy.actions import (
     Action,
@@ -53,6 +54,10 @@ from dbaccessor.status import LOST_DATA
 
 def decide(view: View) -> Action:
     """Return the next action. Every View maps to an Action."""
+    return unsupported_peers.restrict(view, _decide(view))
+
+
+def _decide(view: View) -> Action:
     conf = view.conf
     if conf is None:
         if view.running is not None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from dbaccessor.member.policy import remedies
+from dbaccessor.member.policy import remedies, unsupported_peers
 from dbaccessor.status import (
     GROWING,
     JOB_ADVICE,
@@ -27,7 +27,7 @@ from dbaccessor.status import (
 from dbaccessor.support import status_line
 
 # These waits need an operator, so the unit is "blocked" even if it appears to be serving.
-_BLOCKING: Final = ("disk", "listen", LOST_DATA)
+_BLOCKING: Final = ("disk", "listen", LOST_DATA, unsupported_peers.TOPIC)
 _ROLES: Final = ("voter", "stand-by", "spare")
 _POINTER: Final = "see `hactl status`"
 

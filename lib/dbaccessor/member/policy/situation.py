@@ -73,6 +73,7 @@ class Peer:
     - `retiring`: it is about to stop or leave
     - `unchanged_seconds`: how long it has been silent, or has reported the same state and leader. Used only to delay
       advice
+    - `version_problem`: why its running node must not be used (`dbaccessor.network.peer_version`), or ""
     """
 
     controller_id: str
@@ -97,6 +98,7 @@ class Peer:
     retiring: bool = False
     unchanged_seconds: float = math.inf
     members: tuple[str, ...] = ()
+    version_problem: str = ""
 
 
 @dataclass(frozen=True)

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from dbaccessor.network.handshake import PURPOSES, Answer, Hello, newer_epoch
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import controller_of, node_name
+from dbaccessor.support import compatible_versions
 
 # Other versions match these two texts to decide whether a node may give up its data, so never reword them.
 _DEPARTED = "has departed for good"
@@ -66,6 +67,16 @@ def check_hello(hello: Hello, own: Answer, peer: Peer | None = None, departed: C
     if not own.running:
         return Refusal("not-running", "this node's database is not running")
     return None if peer is None else check_departed(hello, own, peer, departed)
+
+
+def check_version(hello: Hello, problem: str | None) -> Refusal | None:
+    """Return a Refusal if the caller has this `problem` (`dbaccessor.network.peer_version`).
+
+    Its polls are still answered, because it would otherwise count this member as lost.
+    """
+    if problem is None or hello.purpose == "identity":
+        return None
+    return Refusal("version", f"member {hello.controller_id} {problem}: {compatible_versions.REMEDY}")
 
 
 def check_departed(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) -> Refusal | None:

@@ -134,6 +134,8 @@ class Applications:
             # The sizes may be those of another application's transaction.
             stall=None if own.stall is None else Stall(own.stall.seconds),
             reports_stalls=own.reports_stalls,
+            version=own.version,
+            can_shrink=own.can_shrink,
             # A client only follows a sighting that has a process token. The real tokens are reserved for members.
             sightings=tuple(Sighting(member, address, "listed") for member, address in self.addresses.items()),
         )

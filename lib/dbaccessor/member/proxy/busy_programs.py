@@ -48,7 +48,7 @@ async def _poll_program(dialer: Dialer, program: Program, on_report: Callable[[b
         on_report(processes.is_running(program.process))
         await asyncio.sleep(_REPORT_SECONDS)
     while True:
-        with contextlib.suppress(OSError, EOFError):  # The member is down, or runs version 0.4.0.
+        with contextlib.suppress(OSError, EOFError):  # The member is down.
             reader, writer = await dialer.open_stream(program.member, "program")
             try:
                 writer.write(handshake.encode(program))

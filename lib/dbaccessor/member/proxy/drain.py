@@ -165,7 +165,7 @@ def _resume_for(overdue: Collection[Client], clients: Iterable[Client]) -> None:
 
 @contextlib.asynccontextmanager
 async def drained_leader(dialer: Dialer, leader: str) -> AsyncIterator[None]:
-    """Run the block while `leader` is drained. If it refuses, as version 0.4.0 does, run the block anyway."""
+    """Run the block while `leader` is drained. If it refuses, run the block anyway."""
     with contextlib.ExitStack() as stack:
         try:
             reader, writer = await dialer.open_stream(leader, "drain")

@@ -24,7 +24,7 @@ from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.protocol.unanswered import PendingResponses
 from dbaccessor.dqlite.raft import guards, log_comparison
-from dbaccessor.dqlite.workarounds import data_copy, interrupts
+from dbaccessor.dqlite.workarounds import data_copy
 from dbaccessor.member.proxy import admission, busy_programs, fast_election, listener
 from dbaccessor.member.proxy.applications import Applications
 from dbaccessor.member.proxy.drain import Drain
@@ -299,10 +299,7 @@ class Proxy:
         if raft_listener is not None:
             raft_listener.is_delivered = connection.pump.has_delivered_all
             raft_listener.is_backed_up = connection.pump.is_backed_up
-        try:
-            await connection.pump.run()
-        finally:
-            interrupts.abandon(hello.token, self.thread.loop)
+        await connection.pump.run()
         if terms is not None and raft_listener is not None and raft_listener.end() and self._fast_election is not None:
             await self._fast_election.start_if_leader_lost(terms)
 
@@ -376,6 +373,8 @@ class Proxy:
         peer = connection.peer
         answer = msgspec.structs.replace(answer, barred=self.facts.barred)  # A process may have been barred meanwhile.
         refusal = admission.check_hello(hello, answer, peer, self.departed)
+        if refusal is None and (dialer := self.admitted.dialer) is not None:
+            refusal = admission.check_version(hello, dialer.version_problem(hello))
         if refusal is None and hello.purpose in CLIENT_PURPOSES:
             limit_reason = f"this node has reached its limit of {_MAX_CLIENTS} clients"
             refusal = admission.check_connection_limit(hello, self.admitted.count_clients(), _MAX_CLIENTS, limit_reason)

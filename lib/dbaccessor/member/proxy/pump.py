@@ -20,8 +20,8 @@ from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 
 from dbaccessor.dqlite.protocol.unanswered import Activity, PendingResponses
-from dbaccessor.dqlite.workarounds import draining
 from dbaccessor.network.tls_stream import NOT_NOW, Socket, Stream, forget_failure
+from dbaccessor.support import transports
 
 _CHUNK_BYTES = 64 * 1024
 # A TLS read returns at most one record. A chunk is larger, so a read leaves no decrypted bytes behind.
@@ -170,11 +170,8 @@ class Pump:
             for direction in self._ways:
                 direction.stop()
             if self.node:
-                # Do not use `close`: if a client left during a response, the node would never release the query's
-                # locks.
-                draining.leave_socket(self.inner)
-            else:
-                self.inner.close()
+                transports.stop_sending(self.inner.fileno())  # A forked child's copy must not keep the node's locks.
+            self.inner.close()
             if not closed_locally:
                 self.outer.close()
         if closed_locally:

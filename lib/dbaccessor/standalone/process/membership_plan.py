@@ -80,8 +80,8 @@ def plan(request: Request, facts: Facts) -> Plan:
     old_id = "" if request.command == "add-member" else _find_member(request.member, facts)
     if outdated := natural_order.sort(facts.outdated - {old_id}):
         raise errors.Refused(
-            f"member {', '.join(outdated)} would not learn of the change: upgrade it to version 0.4.0 or later and run"
-            " it with connect or serve; or change `members` and `departed`, and restart the members one at a time"
+            f"member {', '.join(outdated)} would not learn of the change: run it with connect or serve; or change"
+            " `members` and `departed`, and restart the members one at a time"
         )
     if request.command == "add-member":
         new_id = request.new_id or _id_at(request.address, facts)

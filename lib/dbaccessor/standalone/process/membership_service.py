@@ -221,10 +221,7 @@ class _Service:
                 " directory and this cluster's `members`"
             )
         if answer.changes is None:
-            raise errors.Refused(
-                f"{address} would not learn of membership changes: run connect or serve there, with version 0.4.0 or"
-                " later"
-            )
+            raise errors.Refused(f"{address} would not learn of membership changes: run connect or serve there")
         return msgspec.structs.replace(request, new_id=answer.controller_id)
 
     async def _decide(self, request: Request) -> Plan:

@@ -23,7 +23,6 @@ from dbaccessor.status import Cluster, LocalReads, Status
 from dbaccessor.support import ticks
 
 OFF: Final = "`local_reads` is off"
-_WITHOUT_READ_INDEX: Final = ("0.1.", "0.2.", "0.3.")
 _POLL_SECONDS: Final = 1.0
 _STOP_SECONDS: Final = 5.0
 
@@ -93,8 +92,6 @@ class AccessorWithReplica(DbAccessor):
             return LocalReads(False, "the node is not running")
         if cluster is None or cluster.leader is None:
             return LocalReads(False, "no leader is known")
-        if any(member.leader and member.version.startswith(_WITHOUT_READ_INDEX) for member in cluster.members):
-            return LocalReads(False, "the leader is running a version older than 0.4.0")
         reason = BUILDING if self._applier is None else self._applier.reason
         return LocalReads(not reason, reason)
 

@@ -73,7 +73,7 @@ class Supervisor:
         return self._stream is not None and state.listens and not set(self._hello.functions) <= set(state.functions)
 
     def waits_for(self) -> str:
-        """Return why the member is not serving, or "" if it is serving or runs an earlier version."""
+        """Return why the member is not serving, or "" if it is serving."""
         return "; ".join(filter(None, (self.trouble, self._state.waits_for)))
 
     def leave(self, afterwards: ShutdownPolicy) -> None:
@@ -102,7 +102,7 @@ class Supervisor:
         stream.close()
         with contextlib.suppress(OSError):  # The launcher will report the error.
             if any(directory_lock.is_owned(self._state_dir, name) for name in (sockets.LOCK, sockets.SERVE_LOCK)):
-                # A program of version 0.3.0 runs the member in a thread, and has no socket for clients.
+                # The directory's owner may have no socket for clients, so let the client try its port.
                 self._state = State(listens=True)
                 return None
         self._state = State()

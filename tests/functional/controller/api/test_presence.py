@@ -13,7 +13,6 @@ import pytest
 from clusters import hactl
 from clusters.agentd_process import Agentd
 from clusters.loopback import Cluster
-from samples import releases
 
 
 def ask(cluster: Cluster, target: str, **document: Any) -> dict[str, Any]:
@@ -88,39 +87,3 @@ def test_the_status_names_a_lost_agent(tmp_path: Path):
         status = hactl.run(cluster.state_dir(0), "status")
         assert "hactl machines --model controller" in status.stdout
         assert status.returncode == 0
-
-
-@pytest.mark.long
-@pytest.mark.timeout(400)
-def test_agents_and_controllers_of_0_4_0_work_through_an_upgrade_and_a_rollback(tmp_path: Path):
-    releases.unpack("bd6b14e0", tmp_path, "lib")
-    released = tmp_path / "lib"
-    with Cluster(tmp_path / "cluster", 87, tls=True) as cluster, contextlib.ExitStack() as stack:
-
-        def restart(n: int, library: Path) -> None:
-            cluster.terminate(n)
-            cluster.paths = [library]
-            cluster.start(n)
-            cluster.wait(lambda: cluster.serving(0, 1, 2), "all serve")
-
-        current = cluster.paths[0]
-        cluster.paths = [released]
-        cluster.form(3)
-        around = ["env", f"PYTHONPATH={released}"]
-        agents = [stack.enter_context(Agentd(path, around)) for path in enrol(cluster, 7)[:6]]
-        cluster.wait(lambda: all(agent.controller() for agent in agents), "the agents connect")
-
-        restart(0, current)
-        assert shown(cluster)[6] == "unknown"
-        assert set(shown(cluster)) <= {"connected", "unknown"}
-
-        restart(1, current)
-        restart(2, current)
-        cluster.wait(lambda: shown(cluster) == ["connected"] * 6 + ["not-seen"], "all controllers report")
-        cluster.wait(lambda: "2" in shown(cluster, "agent-controller"), "an agent moves to the last one", 180)
-
-        restart(2, released)
-        cluster.wait(lambda: shown(cluster)[6] == "unknown", "the rollback is noticed")
-        restart(1, released)
-        restart(0, released)
-        assert shown(cluster, "state") == ["started"] * 6 + ["pending"]

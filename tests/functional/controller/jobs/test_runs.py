@@ -173,30 +173,6 @@ def test_jobs_of_format_4_keep_their_schedules_settings_and_pauses(cluster):
 
 
 @pytest.mark.long
-def test_job_keeps_running_through_a_rollback_to_release_0_4_0_and_back(cluster, tmp_path):
-    program = """
-        @job(every=2, schema="CREATE TABLE tick (slot, is_new)")
-        def ticker(run):
-            run.db.execute("INSERT INTO tick VALUES (?, ?)", (run.slot, hasattr(run, "attempt")))
-            time.sleep(600)
-    """
-    releases.unpack("bd6b14e0", tmp_path, "lib")
-    cluster.ready(1).install("ticker", "1", program)
-    cluster.wait(lambda: cluster.rows("job-ticker", "SELECT * FROM tick"), "the first run", 60)
-
-    for count, paths in ((2, [tmp_path / "lib"]), (3, cluster.paths)):
-        cluster.kill(0)
-        cluster.paths = paths
-        cluster.start(0)
-        cluster.wait(lambda: cluster.serving(0), "it serves")
-        cluster.wait(lambda n=count: len(cluster.rows("job-ticker", "SELECT * FROM tick")) == n, "the next run", 90)
-
-    assert cluster.rows("job-ticker", "SELECT is_new FROM tick GROUP BY slot") == [[1], [0], [1]]
-    outcomes = [run["outcome"] for run in runs(cluster, "ticker") if run["attempt"]]
-    assert outcomes == ["interrupted", "interrupted", "running"]
-
-
-@pytest.mark.long
 def test_ambiguous_schedule_of_release_0_4_0_survives_a_refresh_and_a_new_version(cluster, tmp_path):
     program = """
         @job(cron="*/{step} * * * * *", settings=dict(word="unset"))
@@ -226,33 +202,3 @@ def test_ambiguous_schedule_of_release_0_4_0_survives_a_refresh_and_a_new_versio
     assert "has 6 fields" in cluster.hactl("install-workers", changed).stderr
     cluster.wait(lambda: "version 2 kept" in str(runs(cluster, "ticker")), "a run of the new version", 60)
     assert cluster.job("idle")["state"] == "paused"
-
-
-@pytest.mark.long
-def test_no_slot_starts_twice_while_a_job_moves_between_release_0_4_0_and_this_one(cluster, tmp_path):
-    program = """
-        @job(every=2, schema="CREATE TABLE tick (slot, is_new)")
-        def ticker(run):
-            run.db.execute("INSERT INTO tick VALUES (?, ?)", (run.slot, hasattr(run, "attempt")))
-    """
-    releases.unpack("bd6b14e0", tmp_path, "lib")
-    new_paths = cluster.paths
-    cluster.paths = [tmp_path / "lib"]
-    cluster.ready(2).install("ticker", "1", program)
-    cluster.until("ticker", "last-success")
-    cluster.terminate(0)
-    cluster.paths = new_paths
-    cluster.start(0)
-    cluster.wait(lambda: cluster.serving(0, 1), "both serve")
-    cluster.until("ticker", "holder")
-
-    def ticks():
-        return cluster.rows("job-ticker", "SELECT slot, is_new FROM tick ORDER BY rowid")
-
-    for holder in (0, 1, 0):
-        cluster.ask("move-job", "ticker", "--to", holder)
-        cluster.wait(lambda n=holder: [row[1] for row in ticks()[-2:]] == [n == 0] * 2, "two runs there", 60)
-
-    slots = [slot for slot, _ in ticks()]
-    assert slots == sorted(set(slots))
-    assert "may already have succeeded" in cluster.hactl("run-job", "ticker", "--slot", slots[0]).stderr

@@ -195,21 +195,19 @@ def upgrade_story(_, folder, library):
         members.form(library=library)
         before = wait_until_healthy(members)[0]
 
-        for n in range(3):
-            stop(members, n)
-            members.start(n)
-            wait_until_healthy(members)
-            write(members.connect(), n)
+        members.kill(0, 1, 2)
+        members.form()
+        write(members.connect(), "upgraded")
         stop(members, 1)
         members.addresses[1] = "127.0.2.2"
         members.start(1)
 
         assert shown(wait_until_healthy(members)[0], "dqlite-id") == shown(before, "dqlite-id")
-        assert keys(members.connect()) == {0, 1, 2}
+        assert keys(members.connect()) == {"upgraded"}
 
 
 @pytest.mark.long
-def test_members_of_version_0_3_0_are_upgraded_one_by_one_and_can_then_move(tmp_path, released):
+def test_members_of_version_0_3_0_are_upgraded_after_a_full_stop_and_can_then_move(tmp_path, released):
     private_dns.run(upgrade_story, tmp_path, str(released))
 
 
@@ -285,6 +283,10 @@ def laptop_story(hosts, folder, library):
         laptop = {"directory": str(folder / "laptop"), "address": "127.0.0.1", "members": [], "secret": None}
         members.start(1, library=library, **laptop)
         assert members.said(1) == "ready"
+        if library:
+            members.kill(1)
+            members.start(1, **laptop)
+            assert members.said(1) == "ready"
         with contextlib.closing(dbaccessor.connect(folder / "laptop", wait_seconds=30)) as db:
             write(db, "from the laptop")
         members.kill(1)

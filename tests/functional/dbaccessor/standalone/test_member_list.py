@@ -325,26 +325,6 @@ def test_member_that_joins_with_a_different_id_survives_restarts_and_is_removed(
     one.settle(0, 0)
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("leads", [False, True], ids=["a follower", "the leader"])
-def test_member_of_version_0_3_0_blocks_every_change_but_its_own_removal(tmp_path, capsys, released, leads):
-    with Cluster(tmp_path, capsys) as cluster:
-        old = 0 if leads else 2  # The founder leads.
-        cluster.start(old, members=cluster.first, library=released)
-        cluster.boot(*{0, 1, 2} - {old})
-        cluster.connect().executescript("CREATE TABLE t (n INTEGER PRIMARY KEY)")
-        cluster.settle(1, 0, 1, 2)
-
-        with cluster.writing():
-            assert "would not learn of the change" in cluster.run("add-member", 1, 3, status=1)
-            assert "would not learn of the change" in cluster.run("remove-member", 1, 1, status=1)
-            assert "upgrade the program" in cluster.run("add-member", old, 3, status=1)
-            cluster.run("remove-member", 1, old)
-            cluster.run("add-member", 1, 3)
-            cluster.boot(3)
-            cluster.settle(3, *{0, 1, 2, 3} - {old})
-
-
 def grow_into_three(one):
     """Grow the cluster to three members, then kill member 0 and write a row that only the other two have."""
     for n in (1, 2):

@@ -14,7 +14,6 @@ from dbaccessor import dbapi
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone.program import supervisor
 from message_facts import with_facts
-from plugins import member_processes
 from samples import releases
 
 FOREIGN = "has the data of another cluster with the same name"
@@ -252,9 +251,9 @@ def test_serving_members_say_that_a_member_with_a_withdrawn_restore_runs(members
     assert "not responding" not in status["cluster"]["problem"]
 
 
-@pytest.mark.long
+@pytest.mark.parametrize("released", releases.SUPPORTED, indirect=True)
 @pytest.mark.parametrize("choice", ["keep", "replace"])
-def test_both_remedies_for_a_withdrawn_restore_work_with_members_of_an_earlier_release(
+def test_both_remedies_for_a_withdrawn_restore_work_with_members_of_the_previous_release(
     members, released, capsys, choice
 ):
     backup = members.root / "backup.tar"
@@ -341,15 +340,14 @@ needs_memfd = pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="0.3.0 
 
 
 @needs_memfd
-def test_a_cluster_of_version_0_3_0_gets_one_id_one_member_at_a_time(members, released):
+def test_a_cluster_of_version_0_3_0_gets_one_id_after_a_full_stop(members, released):
     members.form(library=released)
     before = wait_until_healthy(members)
     assert "id" not in before[0]
 
+    members.kill(0, 1, 2)
+    members.form()
     for n in range(3):
-        members.kill(n)
-        members.start(n)
-        wait_until_healthy(members)
         write(members, n, n)
 
     assert {cluster["id"] for cluster in wait_until_healthy(members)} == {before[0]["epoch"]["tag"]}
@@ -380,26 +378,12 @@ def test_two_rolling_restarts_from_a_release_keep_every_row_and_the_sql_function
     assert not list(members.root.glob("*/aside"))
 
 
-@needs_memfd
-def test_a_program_uses_the_member_in_a_thread_of_version_0_3_0_and_then_starts_its_own(members, released):
-    run_alone(members, 0, library=released)
-    db = dbaccessor.connect(**{**members.arguments(0), "members": ()}, autocommit=True, wait_seconds=60)
-    db.execute("CREATE TABLE t AS SELECT 'old' AS key")
-    assert member_processes.below(members.root) == []
-
-    members.processes[0].stdin.close()
-
-    assert members.processes[0].wait(60) == 0
-    assert db.execute("SELECT key FROM t").scalar() == "old"
-    assert member_processes.below(members.root)
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("how", ["alone", "restore"])
 def test_members_that_version_0_3_0_left_behind_still_give_way(members, released, how):
     members.form(library=released)
     wait_until_healthy(members)
-    write(members, 0, "before")
+    members.run_program("""db.execute("CREATE TABLE t AS SELECT 'before' AS key")""", library=released)
     old = {"env": {"PYTHONPATH": str(released)}, "check": True}
     subprocess.run([*DBACCESSOR, "backup", members.root / "2", members.root / "backup.tar"], **old)
     for n in range(3):
@@ -409,7 +393,7 @@ def test_members_that_version_0_3_0_left_behind_still_give_way(members, released
     if how == "restore":
         subprocess.run([*DBACCESSOR, "restore", members.root / "2", members.root / "backup.tar", "--put-aside"], **old)
     run_alone(members, 2, departed=members.addresses[:2], library=released)
-    write(members, 2, "after")
+    members.run_program("""db.execute("INSERT INTO t VALUES ('after')")""", library=released)
     members.kill(2)
 
     members.start(2)

@@ -13,12 +13,6 @@ CHANGES = (
         f"{_TESTS}/test_reporter.py::test_an_agent_that_moves_is_never_lost",
     ),
     Change(
-        "presence calls the agents of an earlier version's controller lost",
-        f"{_CODE}.tables:_FIRST_VERSION",
-        "2",
-        f"{_TESTS}/test_reporter.py::test_no_agent_is_lost_while_a_controller_runs_an_earlier_version",
-    ),
-    Change(
         "presence trusts the report of a dead controller for ever",
         f"{_CODE}.expiry:_SILENT_POLLS",
         "10**9",

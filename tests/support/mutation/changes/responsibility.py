@@ -10,12 +10,6 @@ CHANGES = (
         "tests/unit/controller/leases/test_store.py::test_real_statements_satisfy_the_contract",
     ),
     Change(
-        "a heartbeat bypasses the trigger for the first release",
-        "controller.leases.store:BEATS",
-        'Batch(original.write.replace("NULL", "h.rowid"), original.ask, original.key_width, original.rising)',
-        "tests/unit/controller/leases/test_store.py::test_every_heartbeat_renews_the_rows_that_the_first_release_reads",
-    ),
-    Change(
         "a lease is taken before its duration has passed",
         "controller.leases.observed_state:ObservedState.free_at",
         "lambda self, key: self.unchanged_since(key) or 0.0",

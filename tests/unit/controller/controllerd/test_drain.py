@@ -6,7 +6,6 @@ import socket
 
 import pytest
 
-from controller.controllerd import stop_timeout
 from controller.controllerd.drain import Drain
 from controller.unit import hold
 from controller.unit.planned_stop import REFRESH_SECONDS, STOP_SECONDS
@@ -66,16 +65,6 @@ def test_stop_under_a_hold_does_not_wait(play, tmp_path):
     hold.hold(tmp_path)
 
     assert play(seconds_until_exit) == 0
-
-
-@pytest.mark.parametrize(("line", "waited"), [("NotifyAccess=main", 20), ("TimeoutStopSec=40", 10)])
-def test_stop_ends_before_a_timeout_that_cannot_be_extended(play, tmp_path, monkeypatch, line, waited):
-    (tmp_path / "unit").write_text(f"[Service]\n{line}\n")
-    monkeypatch.setattr(stop_timeout, "_UNIT_FILE", tmp_path / "unit")
-    monkeypatch.setenv("HA_CONTROLLER_CONFINED", "yes")
-    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-
-    assert play(seconds_until_exit, 20) == waited
 
 
 def test_timeout_is_extended_during_even_a_short_reload_of_systemd(play, tmp_path, monkeypatch):

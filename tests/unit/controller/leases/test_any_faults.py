@@ -22,13 +22,12 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from controller.leases import Denied, Key, LeaseError, Manager, Responsibility, store
+from controller.leases import Denied, Key, LeaseError, Manager, Responsibility
 from controller.leases import timing as timings
 from controller.leases.clock import Clock
 from controller.leases.store import Changes, Heartbeat, Row
 from dbaccessor import errors
 from dbaccessor.state.identity import Epoch
-from fakes.first_release import FormerManager, SqlTable
 from fakes.lease_table import Table
 from models.many_processes import Process, World
 
@@ -278,20 +277,7 @@ class Faults(RuleBasedStateMachine):
             self.world.close()
 
 
-class Refresh(Faults):
-    """Every other process is a controller of the first release, which judges a lease by its row alone."""
-
-    def tables(self):
-        # The next patch runs when no controller of the first release is a member any more.
-        return SqlTable(store.patches()[:2])
-
-    def manage(self, way: FaultyStore, holder: str, clock: Clock):
-        if self.rng.random() < 0.5:
-            return FormerManager(way, holder, TIMING, clock)
-        return super().manage(way, holder, clock)
-
-
-def play(examples: int, faults: type[Faults] = Faults) -> None:
+def play(examples: int) -> None:
     # Nothing is made smaller: that takes hours, and what was found first is told by its orders.
     settled = settings(
         max_examples=examples,
@@ -301,24 +287,15 @@ def play(examples: int, faults: type[Faults] = Faults) -> None:
         phases=[Phase.generate],
         suppress_health_check=[HealthCheck.too_slow],
     )
-    run_state_machine_as_test(faults, settings=settled)
+    run_state_machine_as_test(Faults, settings=settled)
 
 
 def test_at_most_one_holder_acts_and_one_resumes_after_faults():
     play(5)
 
 
-def test_at_most_one_holder_acts_with_mixed_releases():
-    play(4, Refresh)
-
-
-@pytest.mark.parametrize("former", [False, True], ids=["this release", "the first release"])
-def test_a_claim_that_is_answered_after_its_duration_grants_nothing(former: bool):
-    class Chosen(Refresh):
-        def manage(self, way: FaultyStore, holder: str, clock: Clock):
-            return FormerManager(way, holder, TIMING, clock) if former else Faults.manage(self, way, holder, clock)
-
-    run = Chosen()
+def test_a_claim_that_is_answered_after_its_duration_grants_nothing():
+    run = Faults()
     run.begin(seed=1, count=0)
     run.controllers.append(sleeper := Controller(run, "0", 1.0))
     for _ in range(1000):
@@ -339,6 +316,5 @@ def test_a_claim_that_is_answered_after_its_duration_grants_nothing(former: bool
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("faults", [Faults, Refresh])
-def test_at_most_one_holder_acts_in_long_fault_runs(faults: type[Faults]):
-    play(600, faults)
+def test_at_most_one_holder_acts_in_long_fault_runs():
+    play(600)

@@ -97,14 +97,3 @@ def test_a_heartbeat_writes_one_page(tmp_path):
 
         assert db.execute("SELECT * FROM heartbeat ORDER BY 1").fetchall() == [("x", 2, 7), ("y", 1, 0)]
         assert db.execute("PRAGMA wal_checkpoint").fetchone()[1] == 1
-
-
-def test_every_heartbeat_renews_the_rows_that_the_first_release_reads():
-    with contextlib.closing(sqlite3.connect(":memory:")) as db:
-        db.executescript(";".join(statement for patch in store.patches()[:2] for statement in patch.statements))
-        db.execute("INSERT INTO lease VALUES ('n', 'm', 'a', '0', 'x', 1, 1, 1, 5000, 0, 0, 1)")
-
-        db.execute(store.BEATS.write, ['[["x", 0, 1, 0]]'])
-        db.execute(store.BEATS.write, ['[["x", 1, 2, 0]]'])
-
-        assert db.execute("SELECT renewals FROM lease").fetchall() == [(3,)]

@@ -311,7 +311,7 @@ def test_the_deadline_does_not_hide_why_the_same_leader_refused(last_leader, rea
     async def play() -> None:
         connector, deadline = member(own), soon(2)
 
-        async def refuse(name, token, _is_extra, _reuse):
+        async def refuse(name, _is_extra, _reuse):
             if soon(1) < deadline:
                 raise errors.NotReady("takes no more clients")
             own.follows = last_leader

@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 from dbaccessor import errors
 from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.statements import Kind
-from dbaccessor.sql.wide_rows import Width
 from message_facts import with_facts
 
 
@@ -271,48 +270,14 @@ def test_a_table_may_be_called_temp():
     assert not statements.check("CREATE TABLE t(temp TEXT)").temporary
 
 
-LONG = "'" + "x" * 4000 + "'"
+@pytest.mark.parametrize("columns", ["*", "t.*", "a, *", "DISTINCT *", "rowid", 't."oid"'])
+def test_wildcards_and_rowids_are_implicit_columns(columns: str):
+    assert statements.check(f"SELECT {columns} FROM t").has_implicit_columns
 
 
-@pytest.mark.parametrize(
-    "sql",
-    [
-        f"SELECT {LONG}",
-        f"SELECT 1, {LONG} FROM t",
-        "SELECT 1 AS " + "x" * 4000,
-        "SELECT " + ", ".join(["a"] * 501) + " FROM t",
-        f"WITH c AS (SELECT 1) SELECT {LONG} FROM c",
-        "SELECT a /* " + "x" * 4000 + " */ + 1 FROM t",
-        "VALUES (" + ", ".join(["1"] * 501) + ")",
-        f"SELECT a IS NOT DISTINCT FROM {LONG}",
-        f"SELECT 1 /* {LONG} */",
-        f"DELETE FROM t RETURNING {LONG}",
-    ],
-)
-def test_width_exceeds_for_overlong_column_names(sql: str):
-    assert statements.check(sql).width is Width.EXCEEDS
-
-
-@pytest.mark.parametrize(
-    "sql",
-    [
-        f"SELECT {LONG} AS a, f({LONG}, 1) AS b FROM t",
-        f"SELECT a FROM t WHERE b IN ({LONG}, {LONG}) ORDER BY a",
-        f"WITH c AS (SELECT {LONG}) SELECT count(*) FROM c",
-        f"VALUES ({LONG})",
-        f"INSERT INTO t SELECT {LONG}",
-        f"SELECT DISTINCT a FROM t WHERE a <> {LONG}",
-    ],
-)
-def test_width_fits_for_long_statements_with_short_names(sql: str):
-    assert statements.check(sql).width is Width.FITS
-
-
-@pytest.mark.parametrize(
-    "form", ["SELECT {}", "VALUES ({})", "DELETE FROM t RETURNING {}", "WITH c AS (SELECT 1) SELECT {}"]
-)
-def test_width_is_many_once_the_header_of_a_row_is_longer_than_a_word(form: str):
-    assert [statements.read(form.format(",".join("a" * n))).width for n in (16, 17)] == [Width.FITS, Width.MANY]
+@pytest.mark.parametrize("sql", ["SELECT a * 2, count(*), '*' FROM t", "SELECT a FROM (SELECT * FROM t)"])
+def test_named_columns_are_not_implicit(sql: str):
+    assert not statements.check(sql).has_implicit_columns
 
 
 @pytest.mark.parametrize(

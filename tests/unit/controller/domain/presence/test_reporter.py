@@ -92,15 +92,6 @@ def test_agent_reported_by_an_indefinite_write_is_still_marked_lost(monkeypatch:
     assert world.wait(26)[-1] == "lost"
 
 
-@pytest.mark.parametrize(("version", "shown"), [(2, "unknown"), (0, "lost")], ids=["0.4.0", "joining"])
-def test_no_agent_is_lost_while_a_controller_runs_an_earlier_version(world: World, version: int, shown: str):
-    del world.reporters["2"]
-    world.database.sqlite.execute("UPDATE controller_node SET application = ? WHERE controller_id = '2'", (version,))
-    world.agents["0"].clear()
-
-    assert set(world.wait(60)) == {"connected", shown}
-
-
 def test_agent_without_a_model_belongs_to_the_controller_model(world: World):
     asyncio.run(world.database.run(store.make_controller_model))
     own = asyncio.run(store.find(world.database, "controller"))

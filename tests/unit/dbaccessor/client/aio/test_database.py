@@ -152,24 +152,6 @@ def test_commit_in_doubt_raises_indefinite_without_a_retry(trouble: object):
 
 
 @pytest.mark.parametrize(
-    ("trouble", "sql", "names_the_limit"),
-    [
-        (failure(errors.LEADERSHIP_LOST), "CREATE INDEX i ON t (a)", False),
-        (SILENCE, "CREATE INDEX i ON t (a)", True),
-        (SILENCE, "INSERT INTO t VALUES (1)", False),
-    ],
-)
-def test_only_a_slow_commit_of_a_large_change_names_the_size_limit(trouble: object, sql: str, names_the_limit: bool):
-    async def play(node: FakeNode, database: Database) -> None:
-        node.script = answering(COMMIT=trouble)
-        with pytest.raises(errors.Indefinite) as caught:
-            await database.run(lambda tx: tx.execute(sql), deadline_seconds=0.3)
-        assert ("network-latency-ms causes an election: write less" in str(caught.value)) is names_the_limit
-
-    hold_database(play)
-
-
-@pytest.mark.parametrize(
     "trouble", [failure(errors.BUSY, "checkpoint in progress"), failure(errors.NOT_LEADER), failure(errors.NOT_FOUND)]
 )
 def test_commit_that_provably_failed_retries_the_transaction(trouble: object):

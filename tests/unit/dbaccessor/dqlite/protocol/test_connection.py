@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
-import os
 import struct
 from collections.abc import Awaitable, Callable
 
@@ -15,9 +13,8 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Connection, Member, Role
 from dbaccessor.dqlite.protocol.results import Result, Rows
-from dbaccessor.dqlite.workarounds import draining
 from fakes import fake_node
-from fakes.fake_node import END, SILENCE, FakeNode, Request, always, failure, hold, message, rows, text, words
+from fakes.fake_node import END, SILENCE, FakeNode, always, failure, hold, message, rows, text, words
 from message_facts import with_facts
 
 # How to ask each kind of request, and whether it can change anything.
@@ -176,45 +173,6 @@ def test_cancelled_request_closes_the_connection(sql: str):
     hold(play, always(SILENCE))
 
 
-def test_abandoned_query_is_drained_to_its_end():
-    """See `draining`: a node must be able to finish a response of several parts."""
-
-    async def play(node: FakeNode, connection: Connection) -> None:
-        parts = 0
-
-        def part(asked: Request) -> object:
-            nonlocal parts
-            parts += 1
-            return rows(*range(1000), done=False) * 200
-
-        node.script = part
-        with pytest.raises(errors.NotReady):
-            await connection.query("SELECT n FROM t", deadline_seconds=0.0)
-        assert not connection.usable
-        # The fake node sees the half-closed connection only after its whole answer was taken off its hands.
-        while not node.ended:
-            await asyncio.sleep(0.001)
-        assert parts == 1
-
-    hold(play)
-
-
-def test_abandoned_query_closes_cleanly_without_a_free_descriptor(monkeypatch: pytest.MonkeyPatch):
-    def full(fd: int) -> int:
-        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
-
-    monkeypatch.setattr(draining.os, "dup", full)
-
-    async def play(node: FakeNode, connection: Connection) -> None:
-        with pytest.raises(errors.NotReady):
-            await connection.query("SELECT n FROM t", deadline_seconds=0.0)
-        assert not connection.usable
-        while not node.ended:
-            await asyncio.sleep(0.001)
-
-    hold(play, always(rows(*range(1000), done=False) * 200))
-
-
 def test_refused_request_is_not_sent():
     async def play(node: FakeNode, connection: Connection) -> None:
         for ask, sql in (
@@ -254,15 +212,6 @@ def test_row_larger_than_a_message_is_refused():
         assert not connection.usable
 
     hold(play, always(struct.pack("<IBBH", wire.MAX_BODY_BYTES // 8 + 1, 7, 0, 0)))
-
-
-def test_empty_unfinished_part_is_refused_as_long_column_names():
-    async def play(node: FakeNode, connection: Connection) -> None:
-        with pytest.raises(errors.Refused, match="column names"):
-            await connection.query("SELECT n FROM t")
-        assert not connection.usable
-
-    hold(play, always(rows(done=False)))
 
 
 def test_query_without_columns_returns_empty_rows_despite_the_failure():

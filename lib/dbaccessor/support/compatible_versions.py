@@ -1,0 +1,25 @@
+"""The oldest release that may run at the same time as this one, and the messages that refuse an older one."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+OLDEST: Final = "0.10.0"
+UNPATCHED: Final = "runs an unpatched libdqlite instead of the engine"
+REMEDY: Final = "stop all members, upgrade them, and start them again"
+CHARM_REMEDY: Final = "run stop-service on every unit, then start-service"
+
+
+def is_supported(version: str) -> bool:
+    """Return whether a process that reports this version may work with this one. The earliest releases report ""."""
+    return _numbers(version) >= _numbers(OLDEST)
+
+
+def too_old(version: str) -> str:
+    """Return the problem with this unsupported version, worded to follow the name of whatever runs it."""
+    return f"runs {version or 'an old version'}, but a rolling upgrade needs {OLDEST} or later"
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    return tuple(int(number) for number in re.findall(r"[0-9]{1,9}", version)[:3])
