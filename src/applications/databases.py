@@ -237,8 +237,7 @@ def _assign_databases(
         db_records = records.read() if requests.requesters else []
         missing = read_missing(charm, db_records) if requests.requesters else []
     except Failure as error:
-        # During a refresh, controllerd may not support this request yet. That doesn't affect applications that already
-        # have their database.
+        # A permanent failure doesn't affect applications that already have their database.
         waiting = (requester for requester in requests.requesters if not requester.current or _is_transient(error))
         problems |= {by_id[requester.relation]: error for requester in waiting}
     else:

@@ -10,7 +10,7 @@ from dbaccessor import dbapi, errors
 from message_facts import has_facts, with_facts
 from samples import releases
 
-pytestmark = releases.BUILDING
+pytestmark = [*releases.BUILDING]
 
 
 def is_healthy(status):

@@ -99,11 +99,9 @@ def test_exactly_the_processes_that_load_manifolds_are_unconfined(machine: Machi
 
 
 @pytest.mark.usefixtures("manifold")
-def test_a_refresh_leaves_a_running_manifold_unconfined_and_the_status_says_so(machine: Machine):
-    paths.UNIT_FILE.parent.mkdir()
-    paths.UNIT_FILE.write_text("[Service]\nExecStart=python -m controller.daemon\n")
+def test_the_status_says_that_a_manifold_runs_unconfined(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
-    assert confinement.DROP_IN.exists()
+    confinement.write_drop_in(machine.state_dir)
     machine.units(0, 1)
     machine.controllerd.serve()
     before = dataclasses.replace(state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False), secrets={SECRET})

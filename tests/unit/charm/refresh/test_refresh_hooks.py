@@ -46,12 +46,14 @@ def test_a_refresh_restarts_the_service_when_its_code_changed(machine: Machine):
 def test_a_refresh_from_an_unsupported_release_blocks_and_changes_nothing(machine: Machine):
     given = state(relation(), "10.0.0.4/24")
     machine.run(machine.context.on.start(), given)
+    machine.controllerd.serve()
     machine.controllerd.status["version"] = "0.9.0"
     code = workload.installed_code()
     (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 2\n")
     machine.systemd.calls.clear()
 
-    out = machine.run(machine.context.on.upgrade_charm(), given)
+    with machine.controllerd:
+        out = machine.run(machine.context.on.upgrade_charm(), given)
 
     assert out.unit_status.name == "blocked"
     assert has_facts(out.unit_status.message, "0.9.0", "stop-service", "start-service")

@@ -16,7 +16,15 @@ MEMBERS = tuple(MemberFact(100 + n, name, "voter" if n else "spare") for n, name
 
 def answer(n: int, leader: int, members: tuple[MemberFact, ...] = MEMBERS) -> Answer:
     """Return controller `n`'s response while it follows controller `leader`, or is the leader itself."""
-    said = Answer(accepted=True, controller_id=str(n), cluster_uuid=ME.cluster_uuid, epoch=ME.epoch, running=True)
+    said = Answer(
+        accepted=True,
+        controller_id=str(n),
+        cluster_uuid=ME.cluster_uuid,
+        epoch=ME.epoch,
+        running=True,
+        version="0.10.0",
+        can_shrink=True,
+    )
     return msgspec.structs.replace(
         said, dqlite_id=100 + n, name=NAMES[n], leader=NAMES[leader], leading=n == leader, members=members
     )

@@ -21,7 +21,7 @@ from dbaccessor.member.policy import forced_rebuild
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.member.worker import Worker
-from dbaccessor.network.handshake import Answer, Outcome, RolesReport
+from dbaccessor.network.handshake import Answer, Outcome
 from dbaccessor.state.identity import Epoch, Identity
 from dbaccessor.state.store import Store
 from fakes import jumping_loop
@@ -230,7 +230,9 @@ def test_worker_ends_with_the_fatal_failure_of_a_command(tmp_path: Path):
 def view_of(*roles: str, leader: str = "controller-1-2") -> ClusterView:
     """Return the view of controller 0, while members with these roles all answer."""
     facts = tuple(MemberFact(n + 1, f"controller-{n}-{n + 1}", role) for n, role in enumerate(roles))
-    usual = Answer(accepted=True, running=True, cluster_uuid="u", epoch=ME.epoch, leader=leader, roles=RolesReport())
+    usual = Answer(
+        accepted=True, running=True, cluster_uuid="u", epoch=ME.epoch, leader=leader, version="0.10.0", can_shrink=True
+    )
     answers = {str(n): msgspec.structs.replace(usual, dqlite_id=n + 1) for n in range(1, len(roles))}
     return ClusterView(ME, Probe(leader, facts), answers)
 

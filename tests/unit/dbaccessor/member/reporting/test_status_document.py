@@ -24,6 +24,8 @@ from message_facts import has_facts
 from samples.situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
 from samples.statuses import typed
 
+SUPPORTED = {"version": "0.10.0", "can_shrink": True}
+
 
 def document(**changes: Any) -> dict[str, Any]:
     def member(number: int, role: str) -> dict[str, Any]:
@@ -113,7 +115,7 @@ def view_of(own, members, answering, leader, changes, unchanged_seconds=600.0):
     """Return controller 0's view. `changes` overrides fields in each controller's response."""
     facts = tuple(MemberFact(m.dqlite_id, m.name, str(m.role)) for m in members)
     usual = {"accepted": True, "running": True, "cluster_uuid": own.cluster_uuid, "epoch": own.epoch, "leader": leader}
-    answers = {str(n): Answer(**{**usual, "dqlite_id": 100 + n, **changes.get(n, {})}) for n in answering}
+    answers = {str(n): Answer(**{**usual, **SUPPORTED, "dqlite_id": 100 + n, **changes.get(n, {})}) for n in answering}
     own_answer = answers.pop("0")
     unchanged = {controller_of(m.name): unchanged_seconds for m in members}
     return ClusterView(own, Probe(leader, facts), answers, own=own_answer, unchanged_seconds=unchanged)
