@@ -1,4 +1,4 @@
-"""Puts the engine into each wheel that pip or `scripts/wheel` builds, or says why the wheel has none."""
+"""Puts the engine into each wheel that pip or `scripts/wheel` builds. The build fails if that is impossible."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import contextlib
 import os
 import sys
 import sysconfig
-import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -15,34 +14,23 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))  # hatchling loads this file by its path.
 
-from engine import fallback, recipe  # noqa: E402
+from engine import recipe  # noqa: E402
 from engine.errors import BuildError, Unavailable  # noqa: E402
-
-# `dbaccessor.dqlite.native` repeats the reason in this file, because pip hides the output of a build.
-_REASON_PATH = "dbaccessor/dqlite/no_engine.txt"
 
 
 class EngineHook(BuildHookInterface):  # type: ignore[misc]
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         if self.metadata.name == "dbaccessor":
             _refuse_to_break_the_controller(self.metadata.version)
-        self._scratch = tempfile.TemporaryDirectory()
         source_packages = Path(self.root) if self.metadata.name == "dbaccessor" else ROOT / "lib"
         installed = _find_installed_engines(source_packages if version == "editable" else None)
         try:
             library = _choose_library(installed)
         except Unavailable as reason:
-            _refuse_to_replace_an_engine(reason, installed)
-            _require_a_fallback(reason)
-            _say(
-                f"not built, because {reason}. Members will use this machine's unpatched libdqlite;"
-                " see docs/reference/unpatched-libdqlite.md for its limitations"
+            sys.exit(
+                f"engine: cannot be built, because {reason}. Fix the cause, or install a wheel built with scripts/wheel"
+                " on another machine. For a client-only installation, run pip with HA_CONTROLLER_LIBDQLITE=none."
             )
-            if version != "editable":
-                note = Path(self._scratch.name, "reason")
-                note.write_text(str(reason), encoding="utf-8")
-                build_data["force_include"][str(note)] = _REASON_PATH
-            return
         except (BuildError, OSError) as problem:
             sys.exit(f"engine: {problem}")
         if library is None:
@@ -54,15 +42,17 @@ class EngineHook(BuildHookInterface):  # type: ignore[misc]
         build_data["pure_python"] = False
         build_data["tag"] = f"py3-none-{sysconfig.get_platform().replace('-', '_')}"
 
-    def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
-        self._scratch.cleanup()
-
 
 def _choose_library(installed: list[Path]) -> Path | None:
-    """Return the library for the wheel, or None if the user has chosen one of the machine."""
+    """Return the library for the wheel, or None for a client, or if the user has named a build of the engine."""
     if chosen := os.environ.get(recipe.WHEEL_LIBRARY_VARIABLE):
         return Path(chosen)
-    if os.environ.get("HA_CONTROLLER_LIBDQLITE"):
+    if named := os.environ.get("HA_CONTROLLER_LIBDQLITE"):
+        if named != "none" and not recipe.is_engine(Path(named)):
+            raise BuildError(
+                f"HA_CONTROLLER_LIBDQLITE={named} is not the path of the engine, and no other libdqlite is supported."
+                " Unset the variable, or set it to `none` for a client-only installation."
+            )
         return None
     return recipe.build(_say, may_fall_back=all(map(recipe.has_fallback_sqlite, installed)))
 
@@ -74,25 +64,6 @@ def _find_installed_engines(editable_packages: Path | None) -> list[Path]:
         directories.append(sysconfig.get_path("platlib", sysconfig.get_preferred_scheme("user")))
     engines = (Path(directory, recipe.PACKAGE_PATH) for directory in directories if directory is not None)
     return [engine for engine in engines if engine.exists()]
-
-
-def _require_a_fallback(reason: Unavailable) -> None:
-    if not fallback.is_usable(recipe.LIBRARY):
-        sys.exit(
-            f"engine: cannot be built, because {reason}. This machine has no libdqlite >= {fallback.MIN_VERSION}"
-            " either, and earlier versions can corrupt stored data. Fix the cause, or install a wheel built with"
-            " scripts/wheel on another machine. For a client-only installation without the library, run pip with"
-            " HA_CONTROLLER_LIBDQLITE=none."
-        )
-
-
-def _refuse_to_replace_an_engine(reason: Unavailable, installed: list[Path]) -> None:
-    """Existing data may need the SQLite of the installed version."""
-    if installed:
-        sys.exit(
-            f"engine: cannot be built, because {reason}. Keeping the installed version, because it includes its own"
-            " SQLite and this machine's SQLite may be too old for your data. Fix the cause, or install a wheel."
-        )
 
 
 def _refuse_to_break_the_controller(version: str) -> None:

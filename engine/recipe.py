@@ -17,7 +17,7 @@ from engine.sources import Files, Source
 LIBRARY = "libdqlite.so.0"
 # The engine's place in a wheel, and below lib/ in a checkout and in the charm.
 PACKAGE_PATH = f"dbaccessor/dqlite/{LIBRARY}"
-# With this variable, `manylinux` tells `hatch_build` which library it has chosen.
+# With this variable, `manylinux` tells `hatch_build` which engine it has built.
 WHEEL_LIBRARY_VARIABLE = "HA_CONTROLLER_WHEEL_LIBRARY"
 
 _HERE = Path(__file__).parent
@@ -86,19 +86,6 @@ def build(say: progress.Say = _print_step, variant: Variant = (), *, may_fall_ba
     return entry / LIBRARY
 
 
-def build_shared_sqlite() -> Path:
-    """Return the pinned SQLite as a library of its own, for a wheel with the machine's libdqlite."""
-    toolchain.check()
-    with progress.steps(_print_step, f"building {sources.SQLITE}"), cache.lock():
-        sqlite = _compile_sqlite(sources.SQLITE, download.obtain(sources.SQLITE, cache.folder()), ())
-        flags = ["-std=c11", f"-I{sqlite}/include"]
-        local_reads = _compile("local-reads", _read("src/*.[ch]"), ["src/local_query.c"], flags)
-        objects = [*sqlite.glob("*.o"), *local_reads.glob("*.o")]
-        entry = cache.entry("shared-sqlite", objects)
-        cache.fill(entry, lambda target: toolchain.link(target / "libsqlite3.so.0", objects, "-Wl,-Bsymbolic"))
-    return entry / "libsqlite3.so.0"
-
-
 def build_parts() -> tuple[Path, list[Path]]:
     """Return the folders with the engine's patched sources and objects: that of libdqlite, and those that it needs."""
     built = filter(Path.exists, (_engine_entry((), sqlite) for sqlite in SQLITE_PATCHES))
@@ -118,6 +105,11 @@ def is_installed(packages: Path, *, may_fall_back: bool = False) -> bool:
         symbols.append(_recipe_symbol(sqlite=sources.FALLBACK_SQLITE))
     target = packages / PACKAGE_PATH
     return target.exists() and any(symbol.encode() in target.read_bytes() for symbol in symbols)
+
+
+def is_engine(library: Path) -> bool:
+    """Return whether the file is a build of the engine, of any recipe or variant."""
+    return library.is_file() and b"dbaccessor_engine_" in library.read_bytes()
 
 
 def has_fallback_sqlite(library: Path) -> bool:

@@ -68,10 +68,7 @@ def run(folder: Path, *command: str | Path) -> None:
             check=True,
         )
     except (subprocess.CalledProcessError, subprocess.TimeoutExpired) as error:
-        raise BuildError(
-            f"{command[0]} failed:\n{(error.output or b'').decode(errors='replace')[-3000:]}\nIf this machine has"
-            " libdqlite >= 1.18.2, set HA_CONTROLLER_LIBDQLITE=libdqlite.so.0 to use it instead"
-        ) from error
+        raise BuildError(f"{command[0]} failed:\n{(error.output or b'').decode(errors='replace')[-3000:]}") from error
 
 
 def compile_objects(folder: Path, names: Iterable[str], flags: Iterable[str], target: Path) -> None:

@@ -13,7 +13,6 @@ import shutil
 import stat
 import subprocess
 import sys
-import sysconfig
 import tempfile
 import zipfile
 from pathlib import Path
@@ -21,7 +20,6 @@ from pathlib import Path
 import yaml
 
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
-LIBRARIES = ("libdqlite.so", "libuv.so")
 FOLDERS = ("src", "lib/charms", "lib/controller", "lib/dbaccessor", "engine/licenses")
 FILES = ("metadata.yaml", "config.yaml", "actions.yaml", "LICENSE", "README.md", "icon.svg")
 NOT_PACKED = shutil.ignore_patterns("__pycache__", "*.egg-info", "*.pyc")
@@ -64,7 +62,6 @@ def main(root: Path) -> Path:
         notes = [
             *copy_charm(root, tree),
             *copy_packages(root / "requirements.txt", tree / "venv"),
-            *copy_libraries(tree),
         ]
         write_manifest(tree, architecture, notes)
         pack(tree, packed)
@@ -76,6 +73,8 @@ def main(root: Path) -> Path:
 
 
 def copy_charm(root: Path, tree: Path) -> list[str]:
+    if not (root / ENGINE).exists():
+        raise CannotAssemble("the engine has not been built: run scripts/setup")
     for name in FOLDERS:
         shutil.copytree(root / name, tree / name, ignore=NOT_PACKED)
     for name in FILES:
@@ -141,24 +140,6 @@ def system_python() -> str:
         return ""
     probe = "import sys; print('%d.%d' % sys.version_info[:2])"
     return subprocess.run([python, "-c", probe], check=True, capture_output=True, text=True).stdout.strip()
-
-
-def copy_libraries(tree: Path) -> list[str]:
-    """Copy this machine's libdqlite and libuv if there is no engine. The base image has SQLite and LZ4."""
-    if (tree / ENGINE).exists():
-        return []
-    triplet = sysconfig.get_config_var("MULTIARCH") or f"{platform.machine()}-linux-gnu"
-    target = tree / "usr" / "lib" / triplet
-    target.mkdir(parents=True)
-    cache = subprocess.run(["/sbin/ldconfig", "-p"], check=True, capture_output=True, text=True).stdout
-    copied = []
-    for library in LIBRARIES:
-        match = re.search(rf"\b({re.escape(library)}\.\d+) .*=> (\S+)$", cache, re.MULTILINE)
-        if match is None:
-            raise CannotAssemble(f"{library} is not installed on this machine: run scripts/setup")
-        shutil.copyfile(Path(match[2]).resolve(), target / match[1])
-        copied.append(match[1])
-    return [f"{' and '.join(copied)} were copied from this machine"]
 
 
 def write_manifest(tree: Path, architecture: str, notes: list[str]) -> None:

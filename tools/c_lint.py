@@ -60,9 +60,6 @@ def main() -> None:
     if parser.parse_args().format:
         sys.exit(not run_formatter("-i"))
     is_clean = run_formatter("--dry-run", "--Werror")
-    if not (ROOT / "lib" / recipe.PACKAGE_PATH).exists():
-        print("The compiler's warnings are not checked, because this checkout runs without the engine.")
-        sys.exit(not is_clean)
     try:
         sys.exit(not (compiles_without_warnings() and is_clean))
     except BuildError as problem:

@@ -28,10 +28,6 @@ POLL_SECONDS = 0.2
 TERMINAL_SECONDS = 1
 LOG_SECONDS = 60
 _ERROR_LENGTH = 400
-# These tox factors select a distribution's libdqlite.
-_UNPATCHED_FACTORS = {"system", "debian13"}
-_UNPATCHED = "this run used an unpatched libdqlite: see docs/reference/unpatched-libdqlite.md for its limitations"
-_ASK_IF_PINNED = "from dbaccessor.dqlite import native; print(native.load().pinned)"
 
 # tox prints "unit: commands[0]> …" first, and then "unit: OK ✔ in 7 seconds". The last environment's result only
 # appears in the summary: "  unit: OK (7 seconds)".
@@ -154,13 +150,6 @@ def _reason(skipped: ElementTree.Element) -> str:
     return " ".join(reason.split())
 
 
-def is_unpatched(ran: Sequence[Environment]) -> bool:
-    """Return whether an unpatched libdqlite was used. A subprocess checks, as the code under test may be broken."""
-    if any(_UNPATCHED_FACTORS.intersection(environment.name.split("-")) for environment in ran):
-        return True
-    return subprocess.run([sys.executable, "-c", _ASK_IF_PINNED], capture_output=True, check=False).stdout == b"False\n"
-
-
 def total(ran: Sequence[Environment]) -> Tests:
     """Add up all tests. An environment that failed without a failed test, as lint does, counts as one."""
     tests = [tests_of(environment) or Tests() for environment in ran]
@@ -238,8 +227,6 @@ def main(arguments: Sequence[str]) -> int:
         return status
     print(f"\n{table(ran)}\n" if len(ran) > 1 else "")
     print("".join(f"{line}\n" for line in skip_reasons(ran)), end="")
-    if is_unpatched(ran):
-        print(_UNPATCHED)
     if failed := [environment.name for environment in ran if environment.outcome == "FAILED"]:
         print("".join(f"{line}\n" for environment in ran for line in failures(environment)), end="")
         print(f"FAILED: {', '.join(failed)}")

@@ -73,9 +73,6 @@ jobs:
       - name: Install LXD
         if: matrix.environment == 'lxd'
         run: apt-get install -y --no-install-recommends curl lxd lxd-client squashfs-tools
-      - name: Install the library that pip falls back to
-        if: matrix.environment == 'wheel'
-        run: scripts/setup --system-libdqlite
       - run: scripts/test -e "$ENVIRONMENT"
       - name: Run the part of `machines` that needs an LXD without the snap
         if: matrix.environment == 'lxd'

@@ -20,10 +20,9 @@ ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
 PLAIN = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
 MEMBER = """
 import dbaccessor, pathlib
-from dbaccessor.dqlite import native
 with dbaccessor.connect("data", "127.86.0.1", autocommit=True, start_seconds=300) as db:
     db.execute("CREATE TABLE t AS SELECT 7 AS n")
-    print(db.execute("SELECT n FROM t").scalar(), native.load().pinned)
+    print(db.execute("SELECT n FROM t").scalar())
 db.close()
 print(*{line.split()[-1] for line in pathlib.Path("/proc/self/maps").read_text().splitlines() if "libdqlite" in line})
 """
@@ -69,7 +68,7 @@ def test_packed_charm_runs_a_hook_and_a_member_on_its_own_libdqlite(packed, tmp_
     said = subprocess.check_output([charm / "venv/bin/python", "-c", MEMBER], env=environment, cwd=tmp_path, text=True)
 
     assert "No such file or directory: 'juju-log'" in hook.stderr
-    assert said == f"7 True\n{charm / ENGINE}\n"
+    assert said == f"7\n{charm / ENGINE}\n"
 
 
 def pack_with(lines, target):

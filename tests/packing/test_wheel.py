@@ -14,7 +14,6 @@ from engine import recipe, sources
 
 from message_facts import has_facts
 from plugins import member_processes
-from samples import releases
 
 ROOT = Path(__file__).parents[2]
 NETWORK = f"127.87.{os.getpid() % 250}."
@@ -29,7 +28,6 @@ ON_THE_WHEEL = tuple(
         "standalone",
         "backup/test_log_content.py",
         "dqlite/test_no_statement_kills.py",
-        "dqlite/test_shm_order.py",
         "dqlite/test_snapshot_check.py",
         "dqlite/test_sql_features.py",
         "dqlite/test_sqlite_hooks.py",
@@ -63,14 +61,6 @@ if sys.argv[1] == "old":
     command("export", "old", "plain.sqlite")
     command("restore", "--new-cluster", "--member", "127.87.0.2", "new", "backup.tar.gz")
 print(db.execute("SELECT * FROM v").scalar())
-"""
-PRICES = """
-import dbaccessor
-db = dbaccessor.connect("data", "127.87.0.3", autocommit=True, start_seconds=120, local_reads=False)
-db.execute("CREATE TABLE IF NOT EXISTS price (amount REAL, label AS ('EUR ' || amount) UNIQUE)")
-db.execute("INSERT OR IGNORE INTO price VALUES (0.1 + 0.2)")
-print(db.execute("SELECT sqlite_version()").scalar())
-print(*db.execute("SELECT max(label), count(*) FROM price").fetchone(), db.execute("PRAGMA integrity_check").scalar())
 """
 
 
@@ -162,22 +152,6 @@ def test_a_schema_that_python_s_sqlite_cannot_parse_is_backed_up_and_restored(wh
     assert b"CREATE TABLE event (at DATETIME)" in (tmp_path / "plain.sqlite").read_bytes()
 
 
-def test_an_index_on_the_text_of_a_real_keeps_its_rows_when_the_wheel_takes_over(wheel, tmp_path):
-    if not releases.machine_has_libdqlite():
-        pytest.skip("this needs `scripts/setup --system-libdqlite`")
-    python = installed(tmp_path, wheel)
-
-    (old, before), (new, after) = (
-        subprocess.check_output(
-            [*member_processes.SHELL, python, "-c", PRICES], cwd=tmp_path, env=environment, text=True
-        ).splitlines()
-        for environment in ({"HA_CONTROLLER_LIBDQLITE": "libdqlite.so.0"}, {})
-    )
-
-    assert old != new
-    assert before == after == "EUR 0.3 1 ok"
-
-
 @pytest.mark.parametrize("source", ["{}", "git+file://{}", "git+file://{}#subdirectory=lib"])
 def test_pip_installs_the_project_and_it_runs_the_readme_without_the_checkout(source, checkout, tmp_path):
     git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"]
@@ -197,42 +171,29 @@ def test_pip_installs_the_project_and_it_runs_the_readme_without_the_checkout(so
         assert [f for f in ROOT.glob("lib/**/*.sql") if not (packages / f.relative_to(ROOT / "lib")).exists()] == []
 
 
-def test_without_a_compiler_pip_falls_back_but_never_replaces_an_engine(wheel, checkout, tmp_path):
-    if not releases.machine_has_libdqlite(11802):
-        pytest.skip("pip falls back only to libdqlite 1.18.2 or later: run `scripts/setup --system-libdqlite`")
+def test_without_a_compiler_pip_fails_unless_it_installs_a_client(wheel, checkout, tmp_path):
     python = installed(tmp_path, wheel)
-    subprocess.run([*member_processes.SHELL, python, "-c", PRICES], cwd=tmp_path, env={}, check=True)
-    pip = [sys.executable, "-m", "pip", "--python", python]
-    install = [*pip, "install", "-v", "--no-deps", "--no-compile", checkout / "lib"]
+    (engine,) = tmp_path.glob(f"venv/lib/*/site-packages/{recipe.PACKAGE_PATH}")
+    install = [sys.executable, "-m", "pip", "--python", python, "install", "--no-deps", checkout / "lib"]
     bare = outside() | {"CC": "no-such-compiler", "XDG_CACHE_HOME": str(tmp_path / "cache")}
 
     refused = subprocess.run(install, env=bare, capture_output=True, text=True, check=False)
-    subprocess.run([*pip, "uninstall", "-qy", "dbaccessor"], env=bare, check=True)
-    fallen_back = subprocess.run(install, env=bare, capture_output=True, text=True, check=True)
-    member = subprocess.run(
-        [*member_processes.SHELL, python, "-c", PRICES],
-        cwd=tmp_path,
-        env={},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
 
     assert refused.returncode != 0
-    assert "Keeping the installed version" in refused.stderr
-    assert has_facts(fallen_back.stderr, "engine", "not built", "no C compiler", "unpatched")
-    # The machine has an older SQLite than the data.
-    assert has_facts(member.stderr, "engine", "not built", "no C compiler")
+    assert has_facts(refused.stderr, "no C compiler", "scripts/wheel", "HA_CONTROLLER_LIBDQLITE=none")
+    assert engine.exists()
+    subprocess.run(install, env=bare | {"HA_CONTROLLER_LIBDQLITE": "none"}, check=True)
+    assert not engine.exists()
 
 
-def install_offline(requirement, wheel, folder, **environment):
+def install_offline(requirement, wheel, folder):
     """Install without a network and with an empty cache, into a venv that has only the dependencies."""
     python = installed(folder, wheel)
     pip = [sys.executable, "-m", "pip", "--python", python]
     for words in (["uninstall", "-qy", "dbaccessor"], ["install", "-q", "hatchling"]):
         subprocess.run([*pip, *words], env=outside(), check=True)
     command = ["unshare", "--net", *pip, "install", "--no-index", "--no-build-isolation", requirement]
-    environment = outside() | environment | {"XDG_CACHE_HOME": str(folder / "cache")}
+    environment = outside() | {"XDG_CACHE_HOME": str(folder / "cache")}
     return python, subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
 
 
@@ -246,13 +207,11 @@ def test_the_sdist_builds_the_engine_without_a_network_and_runs_the_readme(wheel
 
 
 @pytest.mark.needs("namespaces")
-def test_without_any_usable_library_pip_fails_and_names_every_archive(wheel, checkout, tmp_path):
-    (tmp_path / recipe.LIBRARY).write_text("This file hides the machine's library.")
-
-    _, done = install_offline(checkout / "lib", wheel, tmp_path, LD_LIBRARY_PATH=str(tmp_path))
+def test_without_the_sources_pip_fails_and_names_every_archive(wheel, checkout, tmp_path):
+    _, done = install_offline(checkout / "lib", wheel, tmp_path)
 
     assert done.returncode != 0
-    assert has_facts(done.stderr, *(source.upstream_url for source in sources.ALL), "no libdqlite")
+    assert has_facts(done.stderr, *(source.upstream_url for source in sources.ALL))
 
 
 def test_pip_does_not_put_the_library_over_another_version_of_the_controller(checkout, tmp_path):
@@ -267,22 +226,6 @@ def test_pip_does_not_put_the_library_over_another_version_of_the_controller(che
 
     assert "ha-controller 0.4.0 is installed" in refused.stderr
     assert not (site / "dbaccessor").exists()
-
-
-def test_a_wheel_with_the_system_libdqlite_uses_the_pinned_sqlite_even_for_local_reads(checkout, tmp_path):
-    if not releases.machine_has_libdqlite():
-        pytest.skip("this needs `scripts/setup --system-libdqlite`")
-    chosen = outside() | {"HA_CONTROLLER_LIBDQLITE": "libdqlite.so.0"}
-    python = installed(tmp_path, subprocess.check_output([checkout / "scripts/wheel"], env=chosen, text=True).strip())
-    # Only the replica can run a program's own function, and if() came with SQLite 3.48.
-    local = """
-db.create_function("same", 1, str)
-print(db.execute("SELECT same(if(1, 'new')) FROM visit").scalar())
-input()
-```"""
-    readme = re.sub(r"\ninput\(.*\n```", local, (ROOT / "README.md").read_text())
-
-    assert visits(python, readme, tmp_path) == "new\n"
 
 
 def test_the_engine_builds_from_scratch_in_a_cache_whose_path_has_a_space(tmp_path):

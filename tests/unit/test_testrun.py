@@ -41,8 +41,7 @@ def test_a_failed_test_fails_the_run(tmp_path: Path, arguments: list[str]):
     assert "the reason" in ran.stdout
 
 
-@pytest.mark.parametrize("pinned", [True, False])
-def test_summary_counts_each_reason_for_a_skip_and_names_an_unpatched_library(tmp_path, monkeypatch, capsys, pinned):
+def test_summary_counts_each_reason_for_a_skip(tmp_path, monkeypatch, capsys):
     def follow(_):
         (testrun.JUNIT / "unit.xml").write_text("""<testsuites><testsuite tests="4" skipped="3"><testcase/>
             <testcase><skipped message="collection skipped">('a.py', 1, 'Skipped: needs git')</skipped></testcase>
@@ -53,11 +52,9 @@ def test_summary_counts_each_reason_for_a_skip_and_names_an_unpatched_library(tm
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(testrun, "follow", follow)
-    monkeypatch.setattr(testrun, "_ASK_IF_PINNED", f"print({pinned})")
 
     testrun.main([])
 
     summary = capsys.readouterr().out
     assert "2 skipped: needs root\n1 skipped: needs git\n" in summary
-    assert ("unpatched-libdqlite.md" in summary) != pinned
     assert summary.endswith("1 passed, 0 failed, 3 skipped\n")

@@ -7,9 +7,8 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from engine import cache, recipe, sources
+from engine import cache, recipe
 
-from dbaccessor.unpatched import versions
 from message_facts import has_facts
 
 ROOT = Path(__file__).parents[3]
@@ -75,10 +74,6 @@ def test_the_sanitizer_s_engine_does_not_count_as_installed(tmp_path):
     recipe.install(tmp_path / "built", tmp_path)
 
     assert not recipe.is_installed(tmp_path)
-
-
-def test_the_pinned_libdqlite_is_a_tested_version():
-    assert sources.LIBDQLITE.version in versions.PROVEN
 
 
 def test_the_library_s_project_agrees_with_the_whole_project():
