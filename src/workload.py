@@ -331,23 +331,13 @@ def code_digest(charm_dir: Path, settings: str = "") -> str:
 
 
 def _build_environment(charm_dir: Path) -> dict[str, str]:
-    variables = {"PYTHONPATH": str(charm_dir / "lib")}
-    if directories := _library_directories(charm_dir):
-        variables["LD_LIBRARY_PATH"] = os.pathsep.join(map(str, directories))
-    return variables
-
-
-def _library_directories(charm_dir: Path) -> list[Path]:
-    """Return the shared library directories of a charm that was assembled without the engine."""
-    return sorted({library.parent for library in charm_dir.glob("usr/lib/*/libdqlite.so*")})
+    return {"PYTHONPATH": str(charm_dir / "lib")}
 
 
 def _code_files(charm_dir: Path) -> Iterator[Path]:
     for pattern in ("**/*.py", "**/*.sql", "dbaccessor/dqlite/libdqlite.so.0"):
         yield from (charm_dir / "lib").glob(pattern)
     yield from (charm_dir / "src" / "templates").glob("ha-controller.service.j2")
-    for directory in _library_directories(charm_dir):
-        yield from filter(Path.is_file, directory.glob("*.so*"))
 
 
 def _render(template: str, **values: object) -> str:

@@ -31,7 +31,7 @@ from dbaccessor.client.aio.schema import Patch
 from dbaccessor.client.local_reads import library as sqlite_library
 from dbaccessor.dqlite import kernel_aio, native, udf_loader
 from dbaccessor.member.worker import Worker
-from dbaccessor.state import directory_lock, socket_server, sqlite_version, status_socket
+from dbaccessor.state import directory_lock, socket_server, status_socket
 from dbaccessor.state.socket_server import Caller
 from dbaccessor.status import Status
 
@@ -62,7 +62,6 @@ class DbAccessor:
         """
         native.load()
         kernel_aio.require()
-        sqlite_version.check(self._state_dir)
         udf_loader.load_for_local_node()
         self._owner = asyncio.current_task()
         self._failure: BaseException | None = None
@@ -74,7 +73,6 @@ class DbAccessor:
             self._lock.enter_context(directory_lock.sole_owner(self._state_dir))
         except directory_lock.Owned as error:
             raise errors.NotReady(str(error)) from error
-        sqlite_version.record(self._state_dir)
         self._worker = Worker(self._state_dir, self._version)
         self._task = asyncio.create_task(self._run(self._worker))
         self._task.add_done_callback(self._on_worker_done)
@@ -237,8 +235,6 @@ class DbAccessor:
             self._running.status(),
             version=__version__,
             dqlite_version=library.version,
-            dqlite_proven=library.proven,
-            dqlite_patched=library.pinned,
             sqlite_version=library.sqlite_version,
         )
 

@@ -117,7 +117,6 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "dbaccessor.conf",
         "dbaccessor.epoch",
         "dbaccessor.errors",
-        "dbaccessor.support.advisories",
         "dbaccessor.support.files",
         "dbaccessor.support.majority",
         "dbaccessor.support.natural_order",

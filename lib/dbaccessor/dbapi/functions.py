@@ -9,7 +9,7 @@ import sqlite3
 from collections.abc import Callable
 
 from dbaccessor import errors
-from dbaccessor.dbapi import declared_types, peewee_dates, regexp, rewriting
+from dbaccessor.dbapi import peewee_dates, regexp, rewriting
 from dbaccessor.dbapi.exceptions import REMOTE, NotSupportedError
 from dbaccessor.dbapi.regexp_samples import Definition
 from dbaccessor.dbapi.transactions import LocalQueries, Transactions
@@ -119,9 +119,8 @@ class Functions:
         self, statement: Statement, values: tuple[Value, ...], substitute: Statement | None = None
     ) -> Result | str:
         assert self._local is not None
-        leader_sql = declared_types.without_python(statement.sql, self.names) if statement.wants_types else ""
         definitions = tuple(self._definitions.values())
-        run = functools.partial(self._local.run_here, statement, values, definitions, leader_sql, substitute)
+        run = functools.partial(self._local.run_here, statement, values, definitions, substitute)
         # A function may use its connection while it runs, but not in the middle of the transaction's statement.
         return self._transactions.wait_for(run) if self._transactions.is_open else run()
 

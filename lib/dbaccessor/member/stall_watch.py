@@ -45,7 +45,7 @@ class StallWatch:
         self._assessed_at = -math.inf
 
     def poll(self, view: ClusterView, backlog: Backlog, node_indexes: tuple[int, int] | None) -> None:
-        """Update `stall`. `node_indexes` are the node's commit index and last index, if its library reports them."""
+        """Update `stall`. `node_indexes` are the node's commit index and last index, if it is running."""
         now = self._clock()
         self.local_stall = self._measure(view, backlog, node_indexes, now)
         answer = view.leader_answer
@@ -72,8 +72,6 @@ class StallWatch:
             self._had_leader_at = now
         if view.leading and node_indexes is not None:
             commit_index, last_index = node_indexes
-        elif view.leading and len(_voter_ids(view)) == 1:  # It may have no follower, so its messages may be outdated.
-            commit_index, last_index = 0, 0
         else:
             commit_index, last_index = backlog.commit_index, backlog.last_index
         if view.leading:

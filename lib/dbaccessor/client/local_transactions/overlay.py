@@ -320,6 +320,6 @@ class Overlay:
             returned = rows_class(columns, tuple(rows))
         result = Result.of(statement, wire.Result(self._state.last_rowid, self._state.changed_rows), returned)
         if statement.wants_types:
-            types = self._sqlite.declared_types() or ()
+            types = self._sqlite.declared_types()
             return TypedResult(result.last_insert_id, result.rows_affected, returned, types)
         return result

@@ -23,7 +23,7 @@ import msgspec
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.protocol.unanswered import PendingResponses
-from dbaccessor.dqlite.raft import guards, log_comparison
+from dbaccessor.dqlite.raft import log_comparison, protocol
 from dbaccessor.dqlite.workarounds import data_copy
 from dbaccessor.member.proxy import admission, busy_programs, fast_election, listener
 from dbaccessor.member.proxy.applications import Applications
@@ -70,7 +70,6 @@ class Proxy:
     - `terms` returns the local node's raft terms, or None while the node is stopped. `data_dir` is its data directory.
     - `on_refused` is called on the proxy's thread with a label for each connection that is refused or cut off.
     - `fast_election` starts an election as soon as the leader is gone. Without it, raft waits for its election timeout.
-    - `raft_guards` see each raft message before the node does.
 
     `Advertisement` replaces these attributes, and never mutates them:
     - `facts`: the state that this node reports about itself
@@ -87,7 +86,6 @@ class Proxy:
         data_dir: Path = Path(),
         on_refused: Callable[[str], None] = lambda _: None,
         fast_election: FastElection | None = None,
-        raft_guards: guards.Guards = guards.NONE,
     ) -> None:
         self.facts = Answer(accepted=True)
         self.departed: frozenset[str] = frozenset()
@@ -97,7 +95,6 @@ class Proxy:
         self._terms = terms
         self._data_dir = data_dir
         self._fast_election = fast_election
-        self._guards = raft_guards
         self._on_refused = on_refused
         self._on_request = on_request
         self._on_hello = on_hello
@@ -284,7 +281,7 @@ class Proxy:
                 node_socket.close()
                 return
             raft_listener = Listener(terms, hello.dqlite_id)
-            incoming_filter = self._make_raft_filter(terms, raft_listener)
+            incoming_filter = self._make_raft_filter(raft_listener)
             stale_seconds = _STALE_SECONDS
         pending = PendingResponses(self.thread.loop.time) if hello.purpose == "client" else None
         connection.pump = Pump(
@@ -297,7 +294,6 @@ class Proxy:
         )
         connection.pump.is_draining = self.drain.is_active
         if raft_listener is not None:
-            raft_listener.is_delivered = connection.pump.has_delivered_all
             raft_listener.is_backed_up = connection.pump.is_backed_up
         await connection.pump.run()
         if terms is not None and raft_listener is not None and raft_listener.end() and self._fast_election is not None:
@@ -319,10 +315,9 @@ class Proxy:
     def _encode_read_index(self, terms: Terms, report: TermReport) -> bytes:
         return terms.indexes.report(report.newest).encode()
 
-    def _make_raft_filter(self, terms: Terms, raft_listener: Listener) -> Filter:
-        """Return the filter for one raft connection. The listener sees each message before a guard can change it."""
-        guard = self._guards.incoming_filter(terms.following)
-        return lambda data: guard(raft_listener(data))
+    def _make_raft_filter(self, raft_listener: Listener) -> Filter:
+        """Return the filter that shows each message on a raft connection to the listener."""
+        return lambda data: protocol.join(raft_listener(data))
 
     def _terms_of(self, dqlite_id: int) -> Terms | None:
         """Return the local node's raft terms, or None if it is stopping or no longer has this Dqlite id."""

@@ -8,14 +8,9 @@ most 64 KiB is buffered in each direction.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import fcntl
-import functools
 import math
-import select
 import socket
 import ssl
-import termios
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 
@@ -139,15 +134,6 @@ class Pump:
         """Return whether the other controller's data is waiting because the local side is not accepting it."""
         return self._ways[0].blocked_since is not None
 
-    def has_delivered_all(self) -> bool:
-        """Return whether the local side has read everything that has arrived, or False if that is unknown."""
-        direction = self._ways[0]
-        if direction.pending or direction.stopped or not _can_count_unread() or _has_unread(self.inner):
-            return False
-        poller = select.poll()  # Closing discards unread data, so check for a closed socket last.
-        poller.register(self.inner, select.POLLRDHUP)
-        return not poller.poll(0)
-
     def idle_seconds(self) -> float:
         """Return how long a client has been silent with no request pending, or 0 if the other side is not a client.
 
@@ -186,20 +172,6 @@ class Pump:
     def _end(self, *, inside: bool) -> None:
         if not self._finished.done():
             self._finished.set_result(inside)
-
-
-def _has_unread(stream: socket.socket) -> bool:
-    return any(fcntl.ioctl(stream, termios.TIOCOUTQ, bytes(4)))
-
-
-@functools.cache
-def _can_count_unread() -> bool:
-    """Return whether `_has_unread` works. A sandboxed kernel may always report 0."""
-    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
-        ours, _theirs = map(stack.enter_context, socket.socketpair())
-        ours.send(b"?")
-        return _has_unread(ours)
-    return False
 
 
 @dataclass(eq=False)

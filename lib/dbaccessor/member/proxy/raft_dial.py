@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import Final
 
 from dbaccessor.dqlite import local_node
-from dbaccessor.dqlite.raft import guards
+from dbaccessor.dqlite.raft import protocol
 from dbaccessor.dqlite.raft.protocol import Message, UnknownMessage
 from dbaccessor.dqlite.workarounds.dead_links import DeadLinks
 from dbaccessor.dqlite.workarounds.raft_repeats import Repeats
@@ -43,8 +43,7 @@ class RaftDialer:
 
     `watch` is called for each new connection, and returns a callback that receives, on that thread, each message that
     the node sends on it. `stored` returns the last index that the node with a given Dqlite id has acknowledged, or 0.
-    `on_unparsed` is called when a connection is closed because the node sent an unknown message. `raft_guards` see each
-    message last.
+    `on_unparsed` is called when a connection is closed because the node sent an unknown message.
     """
 
     def __init__(
@@ -54,9 +53,7 @@ class RaftDialer:
         watch: Callable[[], Callable[[Message], None]],
         stored: Callable[[int], int] = lambda _: 0,
         on_unparsed: Callable[[UnknownMessage], None] = lambda _: None,
-        raft_guards: guards.Guards = guards.NONE,
     ) -> None:
-        self._guards = raft_guards
         self._on_unparsed = on_unparsed
         self._stored = stored
         self.dialer = dialer
@@ -159,7 +156,7 @@ class RaftDialer:
 
     def _guard(self, stream: Stream, repeats: Repeats, data: memoryview) -> memoryview:
         try:
-            return self._guards.filter_outgoing(repeats.without(data))
+            return protocol.join(repeats.without(data))
         except OSError as error:
             # The node is still running. Deliver what was forwarded, or a large entry might never cross a slow link.
             transports.reset_on_close(stream.socket, enabled=False)
