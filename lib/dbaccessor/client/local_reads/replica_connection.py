@@ -27,7 +27,6 @@ from dbaccessor.client.local_reads.queries import (
 )
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.dqlite.protocol import pipeline
-from dbaccessor.sql import wide_rows
 from dbaccessor.sql.rows import Rows
 from dbaccessor.support import interruptions
 
@@ -95,7 +94,7 @@ class ReplicaConnection:
                 query.take_types(self._sqlite.declared_types())
             if guard.has_compiled:
                 self._inspect_schema()
-            if self._has_converted_columns or len(columns) > wide_rows.MAX_COLUMNS:
+            if self._has_converted_columns:
                 raise sqlite3.NotSupportedError("only the leader can return this query's result")
         except BaseException as error:
             self._end_failed_query(error, release)

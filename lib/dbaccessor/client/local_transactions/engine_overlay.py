@@ -19,7 +19,6 @@ from dbaccessor.sql.values import Value
 DEPENDS_ON_CONNECTION: Final = 1  # It uses a connection counter, or depends on the SQLite build.
 DEPENDS_ON_HOST: Final = 2  # A function or collation that SQLite itself does not implement.
 DEPENDS_ON_MODULE: Final = 4  # It writes, and uses a virtual table module other than FTS5.
-DEPENDS_ON_FTS5: Final = 8
 
 # One of the bits of `Recording.used`. The others indicate use of the current time and of random values.
 USES_TIME_ZONE: Final = 4

@@ -46,8 +46,8 @@ async def _write_query_and_commit(
     connection: BaseConnection, write: wire.Request, query: wire.Request
 ) -> tuple[Result, Rows]:
     connection.send(wire.encode(write) + wire.encode(query) + _COMMIT)
-    # The query may run even after the deadline. `querying` makes the connection drain its rows when it closes.
-    # Otherwise the node would keep the write lock forever.
+    # The query may run even after the deadline. `querying` makes an error close the connection, which
+    # releases the write lock.
     connection.querying = True
 
     response = await connection.receive()

@@ -19,7 +19,6 @@ from dbaccessor.client import write_window
 from dbaccessor.client.aio import shared_write
 from dbaccessor.client.core import marking
 from dbaccessor.client.sync.connection import SyncConnection
-from dbaccessor.dqlite.protocol import base_connection
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.network import local_writers
 from injection.lost_requests import MARK
@@ -226,17 +225,6 @@ def test_a_first_write_takes_no_lock_in_steps(db, start, monkeypatch):
     monkeypatch.delattr(marking, "lock")
 
     assert start(ADD).result(30) == (1, None, [])
-
-
-def test_statements_run_alone_on_an_older_leader(db, start, senders, monkeypatch):
-    monkeypatch.setattr(base_connection, "SHARING_FUNCTION", "no_such_function")
-    db._session._client._close_idle(lambda _: True)
-
-    calls = [start(ADD) for _ in range(4)]
-
-    assert [call.result(30) for call in calls] == [(1, None, [])] * 4
-    assert content(db) == (4, []) and not senders
-    db._session._client._close_idle(lambda _: True)
 
 
 @pytest.mark.parametrize("obstacle", ["BEGIN IMMEDIATE", ""])

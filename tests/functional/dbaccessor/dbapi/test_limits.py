@@ -95,29 +95,22 @@ def listed(values):
     return ", ".join(map(str, values))
 
 
-def test_a_result_has_up_to_500_columns(run):
-    row = tuple(range(500))
-    run(f"CREATE TABLE t ({listed(names(500))})")
-    run(f"INSERT INTO t VALUES ({listed(row)})")
-    run("CREATE VIEW v AS SELECT * FROM t")
+def test_a_result_has_up_to_2000_columns(run):
+    row = tuple(range(2000))
+    run(f"CREATE TABLE t ({listed(names(2000))})")
+    run(f"INSERT INTO t VALUES ({listed(row)}), ({listed(row)})")
 
-    for sql in (f"SELECT {listed(names(500))} FROM t", "SELECT * FROM t", "SELECT * FROM v"):
-        assert run(sql) == (names(500), [row])
-    assert run(f"VALUES ({listed(row)}), ({listed(row)})")[1] == [row, row]
-    assert run("EXPLAIN SELECT *, * FROM v")[1]
-    assert len(run("PRAGMA table_xinfo(t)")[1]) == 500
-    for sql in ("SELECT *, 1 FROM v", f"SELECT {listed(range(501))}", f"VALUES ({listed(range(501))})"):
-        with pytest.raises(REFUSED, match="501 columns, but at most 500"):
-            run(sql)
+    for sql in (f"SELECT {listed(names(2000))} FROM t", "SELECT * FROM t"):
+        assert run(sql) == (names(2000), [row, row])
+    with pytest.raises(REFUSED, match="too many columns"):
+        run("SELECT *, 1 FROM t")
 
 
-def test_returning_has_up_to_4000_bytes_of_names(run):
-    run(f"CREATE TABLE t ({listed(names(500))})")
+def test_returning_may_have_many_columns_and_long_names(run):
+    run(f"CREATE TABLE t ({listed(names(2000))})")
 
-    assert run("INSERT INTO t DEFAULT VALUES RETURNING *") == (names(500), [(None,) * 500])
-    assert run(f"INSERT INTO t DEFAULT VALUES RETURNING 1 AS {'x' * 3999}") == (["x" * 3999], [(1,)])
-    with pytest.raises(REFUSED, match="more than 4000 bytes"):
-        run(f"INSERT INTO t DEFAULT VALUES RETURNING 1 AS {'x' * 4000}")
+    assert run("INSERT INTO t DEFAULT VALUES RETURNING *") == (names(2000), [(None,) * 2000])
+    assert run(f"INSERT INTO t DEFAULT VALUES RETURNING 1 AS {'x' * 5000}") == (["x" * 5000], [(1,)])
     assert run("SELECT count(*) FROM t")[1] == [(2,)]
 
 
@@ -126,8 +119,7 @@ def test_a_rowid_has_the_long_name_of_its_column(run):
     run("INSERT INTO t VALUES (7)")
 
     assert run("SELECT rowid FROM t") == (["x" * 5000], [(7,)])
-    with pytest.raises(REFUSED, match="use AS to shorten them"):
-        run("INSERT INTO t VALUES (8) RETURNING oid")
+    assert run("INSERT INTO t VALUES (8) RETURNING oid") == (["x" * 5000], [(8,)])
 
 
 def two_rows(columns):

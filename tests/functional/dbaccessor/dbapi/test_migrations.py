@@ -77,6 +77,19 @@ def test_names_match_values_with_a_migration_before_each_request(db, read, monke
         assert list(row) in shapes
 
 
+def test_a_wildcard_takes_as_many_round_trips_as_named_columns(db, read, monkeypatch):
+    shape(db, ["column_a", "column_b"])
+    requests = []
+    before_each_request(monkeypatch, b"FROM t AS counted", lambda: requests.append(None))
+
+    def count_round_trips(columns):
+        requests.clear()
+        assert read(f"SELECT {columns} FROM t AS counted") == ("column_a", "column_b")
+        return len(requests)
+
+    assert count_round_trips("*") == count_round_trips("column_a, column_b") == 1
+
+
 def test_a_reader_does_not_wait_for_an_open_migration(db, read):
     shape(db, ["a", "b"])
 
@@ -106,11 +119,11 @@ def test_a_write_is_compiled_with_the_newest_schema(db, tasks):
 
 
 @pytest.mark.parametrize(
-    "sql", ["SELECT * FROM missing", "SELECT *, json(a) FROM t", f"SELECT *{', 1' * 500} FROM t"], ids=len
+    "sql", ["SELECT * FROM missing", "SELECT *, json(a) FROM t", f"SELECT *{', 1' * 2000} FROM t"], ids=len
 )
 def test_a_refused_query_leaves_no_old_state_on_its_connection(db, sql):
     shape(db, "a")
-    with pytest.raises(dbapi.DatabaseError, match=r"no such table|malformed JSON|501 columns"):
+    with pytest.raises(dbapi.DatabaseError, match=r"no such table|malformed JSON|too many columns"):
         db.execute(sql)
 
     db.execute("UPDATE t SET a = 'new'")

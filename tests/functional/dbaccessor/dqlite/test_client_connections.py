@@ -8,13 +8,12 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from clusters import dqlite_nodes
 from clusters.dqlite_nodes import InProcess, until
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
-from dbaccessor.dqlite.workarounds import interrupts, size_limits, wal_watch
+from dbaccessor.dqlite.workarounds import size_limits, wal_watch
 
 MIB = 1 << 20
 ENDLESS = "WITH RECURSIVE c(i) AS (SELECT count(*) FROM t UNION ALL SELECT i + 1 FROM c) SELECT max(i) FROM c"
@@ -22,10 +21,9 @@ ENDLESS = "WITH RECURSIVE c(i) AS (SELECT count(*) FROM t UNION ALL SELECT i + 1
 
 @contextlib.asynccontextmanager
 async def client(nodes: InProcess, *, writes: bool = False, database: str = "data") -> AsyncIterator[Connection]:
-    """Connect to the leader with a token. A writer creates the table `t`."""
-    token = interrupts.new_token()
+    """Connect to the leader. A writer creates the table `t`."""
     streams = await nodes.streams(await nodes.wait_for_leader())
-    async with Connection(*streams, deadline_seconds=50, token=token) as connection:
+    async with Connection(*streams, deadline_seconds=50) as connection:
         await connection.prepare(database, writes=writes, deadline_seconds=30)
         if writes:
             await connection.execute("CREATE TABLE IF NOT EXISTS t (b)")
@@ -141,9 +139,7 @@ def test_aborted_transaction_reads_no_newer_data_and_other_databases_are_unaffec
 
 
 @pytest.mark.parametrize("doing", ["a query", "a query for all columns", "a query in a block", "nothing in a block"])
-def test_aborted_read_reports_the_cause_and_is_not_retried(nodes: InProcess, log: Log, monkeypatch, doing: str):
-    monkeypatch.setattr(dqlite_nodes, "Connection", lambda *a, **k: Connection(*a, **k, token=interrupts.new_token()))
-
+def test_aborted_read_reports_the_cause_and_is_not_retried(nodes: InProcess, log: Log, doing: str):
     async def read(database: Database, writer: Connection) -> None:
         if "block" not in doing:
             await outgrow(database.read(f"SELECT * FROM ({ENDLESS})" if "all" in doing else ENDLESS), writer)

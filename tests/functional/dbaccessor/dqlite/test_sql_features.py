@@ -172,7 +172,7 @@ def test_boolean_and_date_columns_keep_every_kind_of_value(play):
     play(story)
 
 
-def test_a_result_may_have_long_names_and_up_to_500_columns(play):
+def test_a_result_may_have_long_names(play):
     async def story(db):
         await db.execute(f"CREATE TABLE wide ({', '.join(LONG_NAMES)})")
         await db.executemany(f"INSERT INTO wide ({LONG_NAMES[-1]}) VALUES (?)", [(1,), (3,), (2,)])
@@ -180,10 +180,6 @@ def test_a_result_may_have_long_names_and_up_to_500_columns(play):
             sql = f"SELECT {columns} FROM wide WHERE {LONG_NAMES[-1]} > ? ORDER BY 300 DESC; -- end"
             for rows in (await db.read(sql, (1,)), await db.run(lambda tx, sql=sql: tx.query(sql, (1,)))):
                 assert (list(rows.columns), [row[-1] for row in rows]) == (LONG_NAMES, [3, 2])
-        with pytest.raises(errors.Refused, match="600 columns, but at most 500"):
-            await db.read("SELECT * FROM wide, wide AS again")
-        with pytest.raises(errors.Refused, match="use AS to shorten them"):
-            await db.execute("DELETE FROM wide RETURNING *")
         with pytest.raises(errors.Refused, match="no such table"):
             await db.read("SELECT * FROM missing")
 

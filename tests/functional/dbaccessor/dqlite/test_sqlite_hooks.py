@@ -9,15 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from clusters import dqlite_nodes
 from clusters.dqlite_nodes import Cluster, InProcess, Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.raft import disk_log
-from dbaccessor.dqlite.workarounds import interrupts, size_limits
+from dbaccessor.dqlite.workarounds import size_limits
 
 TABLE = "CREATE TABLE t (n INTEGER NOT NULL PRIMARY KEY, b BLOB)"
 # Each request is the number of a row, and its size in bytes.
@@ -87,8 +85,7 @@ def test_a_commit_after_a_large_partial_rollback_is_in_the_log(one: Processes):
 
 @pytest.fixture
 def limited(nodes: InProcess, monkeypatch: pytest.MonkeyPatch) -> InProcess:
-    """A node in this process, on which a transaction may change 8 MiB. Its clients have tokens, as real ones do."""
-    monkeypatch.setattr(dqlite_nodes, "Connection", lambda *a, **k: Connection(*a, **k, token=interrupts.new_token()))
+    """A node in this process, on which a transaction may change 8 MiB."""
     monkeypatch.setattr(size_limits, "commit_bytes", 8 * MIB)
     nodes.found()
     return nodes
@@ -225,23 +222,3 @@ def test_emptying_a_table_is_a_small_transaction(limited: InProcess, statement: 
         assert int(free_pages) * 4096 > size_limits.commit_bytes
 
     play(limited, story)
-
-
-async def reader(cluster: Cluster, token: int) -> Connection:
-    await cluster.wait_for_leader()
-    connection = Connection(*await cluster.streams(0), deadline_seconds=30, token=token)
-    await connection.open_database("data")
-    await connection.allow_interrupts()
-    return connection
-
-
-def test_node_without_sqlite_hooks_still_answers_reads(tmp_path: Path):
-    """An older leader has no hooks, which happens during a refresh."""
-
-    async def story(cluster: Processes) -> None:
-        await cluster.grow()
-        async with await reader(cluster, interrupts.new_token()) as connection:
-            assert (await connection.query("SELECT 7")).rows == ((7,),)
-
-    with contextlib.closing(Processes(tmp_path, 1, guarded=False)) as cluster:
-        asyncio.run(story(cluster))

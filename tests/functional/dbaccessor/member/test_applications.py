@@ -12,17 +12,13 @@ from clusters.applications import MEMBERS, Application, publish
 from clusters.applications import cluster as cluster
 from clusters.applications import shop as shop
 from clusters.applications import stack as stack
-from clusters.loopback import Cluster
 from controller.unit import unix_http
 from dbaccessor import dbapi, errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Hello, MembershipRequest
-from dbaccessor.network.tls import grants
-from dbaccessor.sql import statements, wide_rows
-from samples import releases
-from samples.certificate_authority import put
+from dbaccessor.sql import result_columns, statements
 
 # Every request in libdqlite's protocol.h, with valid fields, and one that it does not have.
 REQUESTS = {
@@ -217,7 +213,7 @@ def test_the_size_limit_holds_until_the_grant_raises_it(shop, cluster):
     assert isinstance(link.execute(insert), wire.Result)
 
     # This function of ours compiles its argument, and SQLite runs some pragmas while it compiles them.
-    described = link.query(f"SELECT {wide_rows.FUNCTION}('PRAGMA max_page_count = 100000')")
+    described = link.query(f"SELECT {result_columns.FUNCTION}('PRAGMA max_page_count = 100000')")
     refused = link.execute(insert)
 
     assert isinstance(refused, wire.Failure)
@@ -295,21 +291,3 @@ def test_without_its_grant_a_credential_loses_its_connections_and_the_data_stays
         shop.call("identity")
     publish(cluster, shop.grant)
     assert shop.opened().query("SELECT * FROM t").rows == ((1,),)
-
-
-@pytest.mark.long
-def test_after_a_rollback_to_0_4_0_the_credential_opens_nothing(tmp_path, stack):
-    releases.unpack("bd6b14e0", tmp_path, "lib")
-    cluster = stack.enter_context(Cluster(tmp_path, block=119, tls=True))
-    cluster.form(1)
-    shop = Application(cluster, tmp_path / "shop", stack)
-    put(cluster.state_dir(0) / "tls" / grants.FILE_NAME, grants.render([shop.grant]))
-    assert shop.opened().query("SELECT 1").rows == ((1,),)
-
-    cluster.terminate(0)
-    cluster.paths = [tmp_path / "lib"]
-    cluster.start(0)
-    cluster.wait(lambda: cluster.serving(0), "0.4.0 serves")
-
-    with pytest.raises(OSError, match="UNKNOWN_CA"):
-        shop.call("identity")

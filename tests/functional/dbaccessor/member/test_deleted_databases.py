@@ -132,35 +132,6 @@ def test_every_member_shows_the_free_pages_of_an_emptied_table(members):
     until(lambda: all(free_megabytes(n) == {"queue": 5} for n in range(3)))
 
 
-@pytest.mark.parametrize("release", [pytest.param(name, marks=releases.BUILDING) for name in ("0.5.0", "0.6.0")])
-def test_an_older_member_survives_deletions_and_its_upgrade_frees_their_memory(members, tmp_path, release):
-    (tmp_path / "release").mkdir()
-    releases.unpack(releases.COMMITS[release], tmp_path / "release", "lib")
-    kept = fill(members, "main", 1)
-    for name in ("in-snapshot", "in-log"):
-        fill(members, name, 1)
-        write_until_snapshot(members, kept)
-        delete(members, name)
-    until(lambda: on_leader(members, "in-log", "PRAGMA page_count") == 1)
-    restart(members, 2, PYTHONPATH=str(tmp_path / "release" / "lib"))
-    assert status(tmp_path / "2")["version"] == release
-
-    fill(members, "as-follower", 5)
-    delete(members, "as-follower")
-    assert on_leader(members, "as-follower", "PRAGMA page_count") > 1000
-    let_lead(members, 2)
-    fill(members, "as-leader", 5)
-    delete(members, "as-leader")
-    write_until_snapshot(members, kept)
-    assert on_leader(members, "as-leader", "PRAGMA page_count") > 1000
-
-    restart(members, 2)
-
-    until(lambda: on_leader(members, "controller", "SELECT count(*) FROM namespace_to_shrink") == 0)
-    assert [on_leader(members, name, "PRAGMA page_count") for name in ("as-follower", "as-leader")] == [1, 1]
-    assert kept.execute("SELECT length(x) FROM t").scalar() == 1e6
-
-
 @pytest.mark.parametrize("release", releases.SUPPORTED)
 def test_a_released_member_that_supports_shrinking_does_not_delay_it(members, tmp_path, release):
     (tmp_path / "release").mkdir()

@@ -7,7 +7,7 @@ from dbaccessor.dqlite.raft.backlog import Backlog
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESULT, Message
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.stall_watch import StallWatch
-from dbaccessor.network.handshake import Answer, RolesReport
+from dbaccessor.network.handshake import Answer
 from dbaccessor.status import Stall
 from samples.situations import ME, NAMES
 
@@ -27,14 +27,14 @@ class Node:
 
     def __init__(self):
         self._now = 0
-        self._watch = StallWatch(lambda: self._now)
+        self.watch = StallWatch(lambda: self._now)
         self.backlog = Backlog()
         self.backlog.record(Message(APPEND_ENTRIES, (1, 7, 1, 7, 1), 5000))
 
     def poll(self, at, view, indexes=None):
         self._now = at
-        self._watch.poll(view, self.backlog, indexes)
-        return self._watch.stall
+        self.watch.poll(view, self.backlog, indexes)
+        return self.watch.stall
 
 
 def test_stall_lasts_from_the_tenth_second_to_the_next_commit_and_is_logged_twice(caplog):
@@ -63,29 +63,30 @@ def test_constant_backlog_is_not_a_stall_while_commits_complete():
 @pytest.mark.parametrize("is_storing", [True, False])
 def test_old_commit_index_is_not_a_stall_while_the_follower_keeps_storing_entries(is_storing):
     node = Node()
-    view = following(roles=RolesReport(lags=((100, 1), (101, 0), (102, 1))))
+    view = following()
 
     for n in range(12):
         node.backlog.record_sent(Message(APPEND_ENTRIES_RESULT, (1, 0, 8 + n if is_storing else 0), 0))
         node.backlog.record(Message(APPEND_ENTRIES, (1, 8 + n, 1, 7, 1), 5000))
-        stall = node.poll(2 * n, view)
+        node.poll(2 * n, view)
 
-    assert (stall is None) == is_storing
+    assert (node.watch.local_stall is None) == is_storing
 
 
 def test_late_news_of_an_old_commit_does_not_end_a_followers_stall():
     node = Node()
-    view = following(roles=RolesReport(lags=((100, 1), (101, 0), (102, 1))))
+    view = following()
     node.poll(0, view)
 
     node.backlog.record(Message(APPEND_ENTRIES, (2, 8, 1, 8, 1), 5000))
+    node.poll(15, view)
 
-    assert node.poll(15, view)
+    assert node.watch.local_stall
 
 
 def test_election_does_not_restart_the_clock():
     node = Node()
-    node.poll(0, following(reports_stalls=True))
+    node.poll(0, following())
     node.poll(8, LEADERLESS)
 
     assert node.poll(10, LEADING, (7, 9))
@@ -120,14 +121,6 @@ def test_follower_repeats_the_leaders_report_until_it_expires():
     node = Node()
     unanswered = ClusterView(ME, Probe(NAMES[1], VOTERS))
 
-    assert not any(node.poll(at, following(reports_stalls=True)) for at in (0, 60))
-    assert node.poll(61, following(reports_stalls=True, stall=Stall(10))) == Stall(10)
+    assert not any(node.poll(at, following()) for at in (0, 60))
+    assert node.poll(61, following(stall=Stall(10))) == Stall(10)
     assert [node.poll(at, unanswered) for at in (63, 67)] == [Stall(10), None]
-
-
-@pytest.mark.parametrize(("local_lag", "other_lag", "is_stalled"), [(1, 1, True), (9, 1, False), (0, 0, False)])
-def test_follower_of_an_earlier_version_tells_a_stall_from_its_own_lag(local_lag, other_lag, is_stalled):
-    node = Node()
-    view = following(roles=RolesReport(lags=((100, local_lag), (101, 0), (102, other_lag))))
-
-    assert [bool(node.poll(at, view)) for at in (0, 10)] == [False, is_stalled]

@@ -60,7 +60,7 @@ def test_values_and_errors_are_those_of_the_leader(pair, text_factory):
         assert pair.until_local(functools.partial(outcome, pair.local, sql, values)) == outcome(
             pair.remote, sql, values
         )
-    for sql in ("SELECT * FROM missing", "SELECT json('{')", "SELECT (", f"SELECT {', '.join('1' * 501)}"):
+    for sql in ("SELECT * FROM missing", "SELECT json('{')", "SELECT (", f"SELECT {', '.join('1' * 2001)}"):
         assert outcome(pair.local, sql) == outcome(pair.remote, sql)
     with pytest.raises(dbapi.Unavailable):
         pair.connect(statement_seconds=0.5).execute(f"{NUMBERS} SELECT count(*) FROM n, n AS b, n AS c, n AS d")

@@ -7,14 +7,12 @@ import time
 import pytest
 
 import dbaccessor
-from clusters.embedded_members import Members
 from clusters.replica_site import ADD, COUNT_TO, Site, content
 from clusters.replica_writer import obstacle
 from dbaccessor import dbapi
 from dbaccessor.client.local_transactions import leader_requests, overlay
 from dbaccessor.client.sync.connection import SyncConnection
 from message_facts import has_facts
-from samples import releases
 
 NOW = "unixepoch('subsec')"
 STAYS = (
@@ -313,23 +311,3 @@ def test_leader_rejects_writes_whose_effect_differs_from_the_replica(three, monk
     with site.db.transaction():
         site.db.execute(write)
         assert has_facts(obstacle(site.db), "disagreed")
-
-
-@pytest.mark.long
-def test_a_leader_of_0_6_0_gets_the_statements_that_it_cannot_repeat(tmp_path, caplog):
-    releases.unpack("21d2124b", tmp_path, "lib")
-    with Members(tmp_path, block=114) as members:
-        members.form(local_reads=True, library=tmp_path / "lib")
-        site = Site(members)
-        for sql in "INSERT INTO made_up DEFAULT VALUES", f"SELECT {NOW}", "INSERT INTO search VALUES ('word')":
-            with site.db.transaction():
-                site.db.execute("INSERT INTO history VALUES (1, date('2020-01-01'))")
-                with pytest.raises(dbapi.IntegrityError):
-                    site.db.execute("INSERT INTO page (title) VALUES ('undone'), ('home')")
-                assert obstacle(site.db) is None
-                site.db.execute(sql)
-                assert has_facts(obstacle(site.db), "older version")
-                seen = content(site.db)
-            assert content(site.remote) == seen
-
-    assert "disagrees" not in caplog.text

@@ -72,7 +72,6 @@ def run(connect):
         "SELECT load_extension('{folder}/other')",
         "SELECT sqlite_version()",
         "SELECT file FROM pragma_database_list",
-        f"SELECT {', '.join('1' * 501)}",
     ],
     ids=lambda sql: sql[:40],
 )

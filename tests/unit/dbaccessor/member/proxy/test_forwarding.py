@@ -84,7 +84,7 @@ def admitted_client(pair):
             yield client, far
 
 
-def test_client_that_reads_nothing_is_disconnected_and_the_node_drained(pair, monkeypatch, caplog):
+def test_client_that_reads_nothing_is_disconnected(pair, monkeypatch, caplog):
     monkeypatch.setattr(revocation, "STUCK_SECONDS", 0.4)
     with admitted_client(pair) as (_, far):
         far.settimeout(0.2)
@@ -92,10 +92,8 @@ def test_client_that_reads_nothing_is_disconnected_and_the_node_drained(pair, mo
             while True:
                 far.sendall(bytes(1 << 20))
         wait_for_log(caplog, "it has not read any of a response for 0.4 s")
-        # The node can say all that it has, and is told that nothing more is asked.
-        far.settimeout(5)
-        far.sendall(bytes(MEGABYTES))
-        assert far.recv(1) == b""
+        with pytest.raises(ConnectionError):
+            far.sendall(bytes(MEGABYTES))
 
 
 def test_idle_client_is_disconnected(pair, monkeypatch, caplog):
@@ -186,23 +184,6 @@ def test_a_client_connection_under_tls_reaches_the_node(pair):
         return answer
 
     assert asyncio.run(talk()) == b"olleh"
-
-
-def test_node_can_finish_a_response_after_its_client_left(pair):
-    zero, one = pair
-
-    async def leave() -> socket.socket:
-        reader, writer = await zero.dialer.open_client(one.name)
-        inside, _ = await asyncio.to_thread(one.node.accept)
-        await asyncio.to_thread(inside.sendall, b"first part")
-        await reader.readexactly(10)
-        writer.transport.abort()
-        return inside
-
-    with asyncio.run(leave()) as inside:
-        inside.settimeout(10)
-        assert inside.recv(10) == b""  # Nothing more will be asked,
-        inside.sendall(bytes(MEGABYTES))  # and the rest of the answer is still taken.
 
 
 def test_conversation_reuses_its_connection(pair):
