@@ -15,6 +15,7 @@ import controller_conf
 import dbaccessor
 import hook_facts
 import lxd_options
+import old_release
 import paths
 import publish
 import rendering
@@ -30,7 +31,7 @@ from hook_facts import Facts
 from hook_status import HookStatus, Severity
 from jobs import settings_file
 from monitoring import endpoint, relations
-from refresh import old_release, rolling_restart
+from refresh import rolling_restart
 from removal import handover, old_data
 from tls import api_certificate
 

@@ -21,13 +21,13 @@ from pathlib import Path
 from charmlibs import systemd
 
 import controller_conf
+import old_release
 import paths
 import storage
 from controller.unit import confinement, hold
 from dbaccessor.support import files
 from jobs import runs, services
 from options import LOG_LEVEL_DEFAULT, Options
-from refresh import old_release
 from topology import Goal
 
 logger = logging.getLogger(__name__)

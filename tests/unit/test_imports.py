@@ -118,6 +118,7 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "dbaccessor.epoch",
         "dbaccessor.errors",
         "dbaccessor.support.advisories",
+        "dbaccessor.support.compatible_versions",
         "dbaccessor.support.files",
         "dbaccessor.support.majority",
         "dbaccessor.support.natural_order",
