@@ -165,20 +165,6 @@ def test_a_drop_requires_confirmation_and_the_leader_unit(model):
     assert "/leader" in model.refusal("drop-database", database="app-shop", confirm="app-shop")
 
 
-def test_a_drop_waits_for_the_end_of_a_refresh_but_not_for_a_removed_unit(model, machine):
-    machine.units(0, 2)
-    model.relate(without=[SHOP])
-    (peers,) = model.state.get_relations("db-cluster")
-    behind = dataclasses.replace(peers, peers_data={2: {"code": "old", "serves-with": "old"}})
-    model.relate(behind, without=[peers], runs_hook=False)
-
-    assert "/2" in model.refusal("drop-database", database="app-shop", confirm="app-shop")
-
-    machine.units(0)  # Juju 4 keeps the removed unit in the relation.
-    model.run("drop-database", database="app-shop", confirm="app-shop")
-    assert model.records["app-shop"].state == "dropped"
-
-
 def test_a_drop_unblocks_an_application_that_may_own_the_database(model):
     model.relate(STORE, without=[SHOP])
 

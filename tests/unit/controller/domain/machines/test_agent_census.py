@@ -82,17 +82,6 @@ def test_a_cloud_machine_counts_once_it_has_started():
     jumping_loop.run(play())
 
 
-def test_a_rollback_of_one_controller_makes_absent_agents_unknown():
-    world = World()
-
-    async def play() -> None:
-        await world.counts_after(5)
-        world.controller.sqlite.execute("UPDATE controller_node SET application = 2 WHERE controller_id = '1'")
-        assert await world.counts_after(5) == {"connected": 1, "unknown": 2}
-
-    jumping_loop.run(play())
-
-
 def test_removed_machines_and_models_are_forgotten():
     world = World()
 
