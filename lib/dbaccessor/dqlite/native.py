@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import os
+from pathlib import Path
 from typing import Any
 
 import cffi
@@ -97,7 +98,8 @@ def load() -> Library:
     try:
         c: Any = ffi.dlopen(path, _NEVER_UNLOAD)
     except OSError as error:
-        raise errors.LibraryTooOld(f"the engine {path} cannot be loaded: {error}. {library_file.remedy()}") from error
+        cause = error if Path(path).exists() else "no such file"  # cffi's message repeats the path three times.
+        raise errors.LibraryTooOld(f"the engine {path} cannot be loaded: {cause}. {library_file.remedy()}") from error
     if not all(hasattr(c, function) for function in dir(c)):
         raise errors.LibraryTooOld(
             f"{path} is not the engine of this version of dbaccessor, and no other libdqlite is supported."

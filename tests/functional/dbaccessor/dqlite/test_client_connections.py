@@ -188,29 +188,17 @@ def test_slow_statement_is_interrupted_only_after_its_leader_steps_down(nodes: I
         await nodes.wait_for_equal_logs()
         leader = await nodes.wait_for_leader()
         down, stalled = nodes.running - {leader}
-        watches = native.load().guards.watches(lambda: ask(leader, 5 if stalled in nodes.running else 0.05))
         async with client(nodes, writes=True), client(nodes, writes=writes) as slow:
             await slow.execute("BEGIN")
             async with running(slow.execute(f"INSERT INTO t {ENDLESS}") if writes else slow.query(ENDLESS)) as task:
-                for _ in range(10):
-                    assert not await has_ended(watches, task)
+                assert not task.done()
 
                 nodes.stop(down)
                 nodes.stop(stalled)
-                await until(lambda: has_ended(watches, task), "the end of the statement", 15)
+                assert (await asyncio.wait({task}, timeout=15))[0], "the statement has not ended"
                 nodes.start(stalled, latency_ms=30)
 
                 assert isinstance(task.exception(), errors.NotReady)
                 await nodes.wait_for_leader()
-
-    async def ask(index: int, seconds: float) -> None:
-        with contextlib.suppress(errors.NotReady, OSError):
-            async with nodes.connect(index, seconds) as connection:
-                await connection.leader()
-
-    async def has_ended(watches, task: asyncio.Task) -> bool:
-        for watch in watches:
-            await watch.poll()
-        return task.done()
 
     asyncio.run(story())

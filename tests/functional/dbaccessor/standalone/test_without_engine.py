@@ -1,6 +1,5 @@
 """A member runs only on the engine. A client works without it."""
 
-import contextlib
 import os
 import subprocess
 import sys
@@ -50,11 +49,13 @@ def test_member_without_the_engine_fails_with_the_remedy(tmp_path):
 
 
 def test_client_without_the_engine_reads_from_the_leader(tmp_path):
-    with contextlib.closing(dbaccessor.connect(tmp_path, ADDRESS, autocommit=True)) as db:
-        db.execute("CREATE TABLE t AS SELECT 7 AS n")
+    try:
+        dbaccessor.connect(tmp_path, ADDRESS, autocommit=True).execute("CREATE TABLE t AS SELECT 7 AS n")
 
         client = run_with_library("none", "-c", CONNECT, tmp_path)
         status = run_with_library("none", "-m", "dbaccessor", "status", tmp_path)
+    finally:
+        dbaccessor.close_all()
 
     assert client.stdout == "7\n"
     assert has_facts(client.stderr, "sending reads to the leader", "engine")

@@ -59,8 +59,8 @@ def changed(self, term, last):
     ),
     Change(
         "a local read counts the leader for an entry that it has not stored",
-        "dbaccessor.dqlite.raft.read_index:Indexes._report_in_term",
-        "lambda self: original(self)._replace(needed=self._sent, commit=self._sent)",
+        "dbaccessor.dqlite.raft.read_index:Indexes.report",
+        "lambda self, term: original(self, term)._replace(needed=self._sent, commit=self._sent)",
         "tests/unit/dbaccessor/client/local_reads/test_proof.py::test_with_one_member_down_a_read_shows_a_write_as_soon_as_the_leader_has_stored_it",
     ),
     Change(
