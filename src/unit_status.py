@@ -18,7 +18,7 @@ from control_socket import Status
 from controller.unit import data_loss
 from dbaccessor.state import free_space
 from dbaccessor.status import GROWING, NOT_HA, VOTERS, Cluster, Line, without_node_ids
-from dbaccessor.support import advisories, natural_order, status_line
+from dbaccessor.support import natural_order, status_line
 from dbaccessor.support.sanitize import plain
 
 _STATUSES = {"active": ops.ActiveStatus, "waiting": ops.WaitingStatus, "blocked": ops.BlockedStatus}
@@ -52,11 +52,8 @@ def from_node(status: Status | None, *notes: str | None, lost_writes: str | None
     node_status = _to_juju_status(status, status.headline.controller if status.headline is not None else None)
     if not isinstance(node_status, ops.ActiveStatus):
         return node_status
-    untested_note = "" if status.dqlite_proven else f"libdqlite {status.dqlite_version} is untested"
-    advisory = advisories.for_libdqlite(status.dqlite_version)
-    advisory_note = f"{advisory.problem}: see `hactl status`" if advisory else ""
-    message = _append(node_status.message, *notes, untested_note)
-    return ops.ActiveStatus("; ".join(filter(None, (lost_writes, advisory_note, message))))
+    message = _append(node_status.message, *notes)
+    return ops.ActiveStatus("; ".join(filter(None, (lost_writes, message))))
 
 
 def stops_writes(status: Status | None) -> bool:

@@ -68,7 +68,7 @@ from dbaccessor.dqlite import kernel_aio, native, udf_loader
 from dbaccessor.member import process_limits, watchdog
 from dbaccessor.member.reporting.metrics import backup_metrics
 from dbaccessor.network.handshake import Outcome
-from dbaccessor.state import backup_times, directory_lock, sqlite_version
+from dbaccessor.state import backup_times, directory_lock
 from dbaccessor.state.reading import NewerFile
 from dbaccessor.status import Workers
 from dbaccessor.support import fatal_errors, log_stream
@@ -132,8 +132,6 @@ class Daemon:
             "code": self._code,
             "version": __version__,
             "dqlite_version": library.version,
-            "dqlite_proven": library.proven,
-            "dqlite_patched": library.pinned,
             "sqlite_version": library.sqlite_version,
         }
         node_routes = NodeRoutes(
@@ -334,8 +332,6 @@ def main(arguments: list[str] | None = None) -> int:
         udf_loader.load_for_applications()
         with directory_lock.sole_owner(options.state_dir):
             log.info("controllerd %s, libdqlite %s, %s", __version__, library.version, options.state_dir)
-            sqlite_version.check(options.state_dir)
-            sqlite_version.record(options.state_dir)
             _read_patches()
             cache = Cache(options.jobs_dir or Path(f"{options.state_dir.absolute()}-jobs"))
             launcher, folder = Launcher(cache, options.jobs_socket), Folder(options.state_dir)

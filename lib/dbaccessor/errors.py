@@ -49,7 +49,7 @@ class Overloaded(Refused):
 
 
 class LibraryTooOld(DbAccessorError):
-    """libdqlite is missing, too old, or cannot be guarded in this process. The message names the remedy."""
+    """The engine is missing, or another libdqlite is in its place. The message names the remedy."""
 
 
 # The errors that mean nothing was done and a retry may succeed. Catch them before Refused.
@@ -79,7 +79,6 @@ FULL: Final = 13
 TOO_BIG: Final = 18
 CONSTRAINT: Final = 19
 RANGE: Final = 25
-ROW: Final = 100
 BUSY_SNAPSHOT: Final = BUSY | 2 << 8
 FOREIGN_KEY: Final = CONSTRAINT | 3 << 8
 CORRUPT_VTAB: Final = 11 | 1 << 8
@@ -96,11 +95,6 @@ LEADERSHIP_LOST: Final = IOERR | 41 << 8
 # also mean a query with several statements, but not here: `dbaccessor.sql.statements` never lets one through.
 _LEADERSHIP_LOST_MESSAGES = frozenset({"nonempty statement tail", "barrier error"})
 
-# libdqlite 1.18.1 passes raft's code through if a leader refuses to append an entry during a handover. SQLite uses the
-# same code for "out of memory", but then sends that message. Here the message is left over from the statement's
-# successful step.
-_RAFT_NOT_LEADER = 7
-_NO_SQLITE_ERROR = frozenset({"no more rows available", "not an error"})
 
 _TOO_LARGE = (
     "the transaction was rolled back because it is too large to replicate: the limit is 120 MiB of changed pages,"
@@ -132,10 +126,6 @@ _READER_ENDED = (
     "the leader aborted this read because other clients wrote 125 MiB while it ran, and the write-ahead log cannot be"
     " emptied during a read: split it into shorter reads, or run it when there are fewer writes"
 )
-_NO_RETURNING = (
-    "the transaction was rolled back because the leader's libdqlite does not support RETURNING; install the wheel,"
-    " which bundles a newer libdqlite, or read the rows with a query"
-)
 
 # These primary codes mean that SQLite did not execute the statement. After any other code, it may have been executed.
 _NOT_EXECUTED_CODES = frozenset({0, 1, 2, 3, 4, 6, 7, 8, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26})
@@ -161,8 +151,6 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
     message = f"{text} (code {code})"
     if code == NOT_LEADER:
         return NotLeader(message, code=code)
-    if code == _RAFT_NOT_LEADER and text in _NO_SQLITE_ERROR:
-        return NotLeader(f"the node is transferring leadership (code {code})", code=NOT_LEADER)
     if code & 0xFF == BUSY or code in (NOT_FOUND, INTERRUPT):
         # NOT_FOUND: a change of leader closed the connection's database.
         # INTERRUPT: Dqlite cancelled the statement while it closed a connection. Even a BEGIN can get this error.
@@ -181,8 +169,6 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
         return Refused(f"{message}; {_NO_TEMPORARY_FOLDER}", code=code)
     if code in INCONSISTENT:  # The statement ended before any commit, and the connection is closed.
         return Refused(f"{message}; the transaction was rolled back: {INCONSISTENT[code]}", code=code)
-    if code == ROW and not changes:  # libdqlite 1.18.1 has run the statement, but the connection is closed.
-        return Refused(_NO_RETURNING, code=code)
     if code & 0xFF == CONSTRAINT:
         return ConstraintFailed(message, code=code)
     if is_plain(code):

@@ -24,11 +24,6 @@ UNSETTLED = "it has not heard from the leader yet"  # The only `Member.problem` 
 LOST_DATA = "lost-data"  # The `Wait.for_` of a controller when no controller has the cluster's data.
 JOB_ADVICE = "see `hactl jobs`"
 PROVIDER_ADVICE = "see `hactl machines`"
-UNPATCHED = (
-    "libdqlite is unpatched, so a statement or a full disk can crash a member: see"
-    " docs/reference/unpatched-libdqlite.md in the project's source for the other limitations and how to get the"
-    " engine"
-)
 
 VOTERS = 3
 # The HAControllerDatabaseNearlyFull alert uses the same threshold.
@@ -197,8 +192,9 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     version: str = ""
     code: str = ""
     dqlite_version: str = ""
+    # These two are constant, because a member runs only the engine.
     dqlite_proven: bool = True
-    dqlite_patched: bool | None = None  # None if an earlier version has sent the document.
+    dqlite_patched: bool = True
     sqlite_version: str = ""
     state: str
     reason: str = ""

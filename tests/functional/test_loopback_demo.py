@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from clusters.agentd_process import until
-from dbaccessor.dqlite import native
 from message_facts import has_facts
 from system.leftovers import remains
 
@@ -57,7 +56,6 @@ def test_quick_demo_shows_each_part_of_the_design_and_leaves_nothing(folder):
     assert has_facts(told.splitlines()[0], "loopback", "hooks", "the obstacle and its remedy")
     checks = " ".join(check["name"] for check in json.loads((folder / "out.json").read_text())["checks"])
     assert has_facts(checks, "address", "three voters", "agent", "client", "single-instance worker", "survivor", "row")
-    assert ("libdqlite is unpatched" in told) != native.load().pinned
     assert remains(folder) == []
 
 

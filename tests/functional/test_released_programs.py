@@ -9,11 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from dbaccessor.dqlite import native
 from samples import job_files, releases
 from scenarios import compared_versions
 
-pytestmark = [*releases.BUILDING, pytest.mark.skipif(not native.load().pinned, reason="the releases run on an engine")]
+pytestmark = list(releases.BUILDING)
 
 ACCEPTED = Path(__file__).parents[1] / "golden" / "released-differences.txt"
 OPTIONS = {"plain": {}, "autocommit": {"autocommit": True}, "stand-in": {"like_sqlite3": True}}

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from plugins import capabilities, library_version
+from plugins import capabilities
 from system import memory_limit
 
 SECONDS = float(os.environ.get("HA_CONTROLLER_MEMORY_SECONDS", "1200"))
@@ -21,7 +21,6 @@ def advised_mib(data_bytes, transaction_bytes):
     return 512 + ((3 * data_bytes + 5 * transaction_bytes) >> 20)
 
 
-@library_version.patched
 @pytest.mark.needs("namespaces", "tc")
 @pytest.mark.timeout(SECONDS + OVERTIME_SECONDS)
 @pytest.mark.parametrize("data_bytes", [20_000_000, 200_000_000], ids=["20MB", "200MB"])

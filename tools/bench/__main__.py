@@ -20,7 +20,7 @@ from bench import busy_program, cutoff, etcd, growth, promises, scale, table
 from bench.cluster import BenchError, Cluster
 from bench.drivers import application, comparison, workloads
 from bench.numbers import ratio, spread
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite import library_file
 from demo import pace, result_file
 
 # Without markup, an error is one plain line, and the command in it can be copied.
@@ -94,7 +94,7 @@ class Bench:
     def markdown(self) -> str:
         """Return the tables of `application` and `drivers` as Markdown."""
         lines = [line for ms in self._round_trips_ms for line in application.markdown(self.values, ms)]
-        return "\n".join([*lines, *comparison.markdown(self.values), f"engine: {native.library_path()}"])
+        return "\n".join([*lines, *comparison.markdown(self.values), f"engine: {library_file.path()}"])
 
     def busy_program(self) -> None:
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:

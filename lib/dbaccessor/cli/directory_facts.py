@@ -17,7 +17,7 @@ def add_to(document: dict[str, Any], directory: Path) -> None:
     folders = sorted((directory / store.ASIDE).glob("*"))
     document["aside"] = [{"path": str(folder), "bytes": _size_bytes(folder)} for folder in folders]
     reads = document.get("local-reads")
-    if reads and reads["on"] and (problem := _schema_problem(directory)):
+    if reads and reads["on"] and library.has_engine() and (problem := _schema_problem(directory)):
         reads.update(on=False, reason=problem, lasting=True)
 
 
@@ -33,7 +33,7 @@ def _schema_problem(directory: Path) -> str | None:
     """Return why this SQLite cannot read a database of the replica. A newer one may have written the schema."""
     for path in sorted((directory / shared_state.FOLDER).glob("*/*.sqlite")):
         try:
-            ReplicaConnection(library.chosen(), path.absolute()).close()
+            ReplicaConnection(path.absolute()).close()
         except sqlite3.Error as error:
             if sqlite_errors.is_unreadable_schema(error):
                 return f"SQLite {library.build()[0]} cannot read the schema of {path.stem}: {error}"

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from dbaccessor.cli.table import Line, columns
 from dbaccessor.member.policy import remedies, tentative_epoch
-from dbaccessor.status import NOT_HA, UNPATCHED, Cluster, Member, Status, without_node_ids
+from dbaccessor.status import NOT_HA, Cluster, Member, Status, without_node_ids
 from dbaccessor.support import advisories, natural_order
 
 HEALTHY = 0
@@ -139,14 +139,8 @@ def _problems(status: Status, now: datetime.datetime, words: Words) -> Iterator[
         yield f"no address yet for controller {', '.join(natural_order.sort(conf.db_unresolved))}", ""
     for note in status.address_notes:
         yield note, ""
-    if advisory := advisories.for_libdqlite(status.dqlite_version):
+    if advisory := advisories.for_engine(status.sqlite_version):
         yield advisory
-    if status.dqlite_patched and (advisory := advisories.for_engine(status.sqlite_version)):
-        yield advisory
-    if status.dqlite_patched is False:
-        yield UNPATCHED, ""
-    if not status.dqlite_proven:
-        yield f"this release has not been tested with libdqlite {status.dqlite_version}", ""
 
 
 def _members(members: Iterable[Member], verbose: bool, words: Words) -> Iterator[Line]:

@@ -54,7 +54,7 @@ class LeaderTimeZone:
 def run_in_own_zone(statement: Statement, values: tuple[Value, ...], local: LocalQueries | None) -> Result:
     """Run a query as a local read, which has this program's time zone. Otherwise raise NotSupportedError."""
     if local is not None and statement.kind is Kind.READ:
-        outcome = local.run_here(statement, values, (_define_nothing,), statement.sql)
+        outcome = local.run_here(statement, values, (_define_nothing,))
         if isinstance(outcome, Result):
             return outcome
     raise NotSupportedError(MISMATCH)

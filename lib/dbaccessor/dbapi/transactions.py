@@ -61,7 +61,6 @@ class LocalQueries(Protocol):
         statement: Statement,
         values: tuple[Value, ...],
         definitions: Definitions,
-        leader_sql: str,
         substitute: Statement | None = None,
     ) -> Result | str: ...
     def close_results(self) -> None: ...

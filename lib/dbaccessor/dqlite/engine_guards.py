@@ -1,14 +1,11 @@
-"""Implements `NodeGuards` for the engine, which enforces the limits itself in engine/src/client_hooks.c."""
+"""Limits the node's clients and inspects their reads, through the functions in engine/src/client_hooks.c."""
 
 from __future__ import annotations
 
 import ctypes
-import functools
 import logging
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from dbaccessor.dqlite.node_guards import Read, Watch
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.dqlite.workarounds import reader_gate, size_limits, snapshot_check
 
@@ -25,7 +22,6 @@ struct client_state { uint64_t id; uint64_t read; unsigned frames; bool is_runni
 
 void dbaccessor_guard_node(dqlite_node *n, const struct python *callbacks);
 void dbaccessor_set_limits(int64_t memory, int64_t transaction, int64_t database, int64_t value, bool covers_database);
-void dbaccessor_pace_snapshots(dqlite_node *n, unsigned threshold, unsigned trailing);
 size_t dbaccessor_list_clients(struct client_state *states, size_t capacity);
 void dbaccessor_end_read(uint64_t read);
 int dbaccessor_count_openings(void);
@@ -37,8 +33,19 @@ _INTERNAL_ERROR: Final = 2  # SQLite's result code.
 _PATHS: Final = ("leader", "moved", "replica", "shared")  # `enum path` in engine/src/client.h.
 
 
+class Read(NamedTuple):
+    """A long-running query or read-only transaction.
+
+    `polls` is the number of `long_reads` calls that it has survived, and `frames` is the write-ahead log's length.
+    """
+
+    token: int
+    polls: int
+    frames: int
+
+
 class EngineGuards:
-    """The engine's `NodeGuards`. `ffi` and `c` are the cffi objects for the library at `path`."""
+    """The guards of all nodes in this process. `ffi` and `c` are the cffi objects for the library at `path`."""
 
     def __init__(self, path: str, ffi: Any, c: Any) -> None:
         self._ffi = ffi
@@ -65,20 +72,21 @@ class EngineGuards:
 
     @property
     def openings(self) -> int:
+        """How many SQLite connections the nodes have opened."""
         return int(self._c.dbaccessor_openings())
 
     @property
     def loop_clock(self) -> int | None:
+        """The CPU clock of the node loop that opened the most recent connection."""
         return int(self._c.dbaccessor_loop_clock()) if self.openings else None
 
     def attach(self, handle: Any) -> None:
+        """Guard a node that has not started yet."""
         self.apply_limits()
         self._c.dbaccessor_guard_node(handle, self._ffi.new("struct python *", self._callbacks))
 
-    def snapshot_pacer(self, handle: Any) -> Callable[[int, int], None]:
-        return functools.partial(self._c.dbaccessor_pace_snapshots, handle)
-
     def apply_limits(self) -> None:
+        """Apply the current values in `size_limits` to the clients."""
         self._c.dbaccessor_set_limits(
             size_limits.for_statements(),
             size_limits.commit_bytes,
@@ -92,18 +100,18 @@ class EngineGuards:
         return max((client.frames for client in self.clients()), default=0)
 
     def count_commits(self) -> dict[str, int]:
+        """Return the number of commits on this node, keyed by where the transaction ran."""
         return {path: int(self._c.dbaccessor_count_commits(number)) for number, path in enumerate(_PATHS)}
 
     def long_reads(self, min_frames: int) -> list[Read]:
+        """Return the reads still running since the previous call, on databases whose log has at least `min_frames`."""
         frames = {client.read: client.frames for client in self.clients() if client.read}
         self._polls = {read: self._polls.get(read, -1) + 1 for read in frames if frames[read] >= min_frames}
         return [Read(read, polls, frames[read]) for read, polls in self._polls.items() if polls]
 
     def end_read(self, token: int) -> None:
+        """Abort a read that `long_reads` returned. Later reads on its connection fail with READER_ENDED."""
         self._c.dbaccessor_end_read(token)
-
-    def watches(self, ask_node: Callable[[], Awaitable[object]]) -> Sequence[Watch]:
-        return ()
 
     def clients(self) -> list[Any]:
         """Return a `struct client_state` for each client that has a database open."""

@@ -1,6 +1,6 @@
-"""Loads libdqlite, and declares its functions and those of LZ4, which libdqlite loads.
+"""Loads the engine, which is our build of libdqlite, and declares its functions.
 
-cffi's ABI mode needs no compiler. Every call releases the GIL. Old versions lack some functions (`Library.has`).
+cffi's ABI mode needs no compiler. Every call releases the GIL.
 """
 
 from __future__ import annotations
@@ -14,14 +14,6 @@ import cffi
 
 from dbaccessor import errors
 from dbaccessor.dqlite import engine_guards, library_file
-from dbaccessor.dqlite.node_guards import NodeGuards
-
-OLDEST = (1, 18, 0)
-_NEEDED = f"libdqlite >= {'.'.join(map(str, OLDEST))} is required"
-
-LIBRARY_VARIABLE = library_file.LIBRARY_VARIABLE
-# If the package was built without the engine, this file contains the reason.
-_NO_ENGINE = Path(__file__).with_name("no_engine.txt")
 
 # Enlarge libuv's thread pool. Each running query and each attempt to reach a member holds a thread, and raft's disk
 # writes need one too. The default is 4 threads. libuv reads this variable when it first uses the pool.
@@ -38,9 +30,9 @@ typedef struct { uint64_t size; uint64_t id; uint64_t address; uint64_t dqlite_r
 
 int dqlite_version_number(void);
 int sqlite3_libversion_number(void);
-int dbaccessor_peek_autocommit(void *db);
 uint64_t dbaccessor_commit_index(dqlite_node *n);
 uint64_t dbaccessor_last_index(dqlite_node *n);
+void dbaccessor_pace_snapshots(dqlite_node *n, unsigned threshold, unsigned trailing);
 
 const char *dbaccessor_disk_failure(dqlite_node *n);
 bool dbaccessor_raft_has_stopped(dqlite_node *n);
@@ -81,69 +73,36 @@ size_t LZ4F_compressEnd(LZ4F_cctx *context, void *out, size_t out_size, const vo
 
 
 class Library:
-    """The loaded library at `path` and its guards. `ffi` and `c` are the cffi objects. Raises LibraryTooOld.
-
-    `pinned` is true for the engine, which is our own patched build. `has_pinned_sqlite` is also true for a wheel that
-    uses a distribution's libdqlite. `proven` is true if the functional tests have passed on this library.
-    """
+    """The loaded engine at `path`, and its guards. `ffi` and `c` are the cffi objects."""
 
     def __init__(self, path: str, ffi: Any, c: Any) -> None:
         self.ffi = ffi
         self.c = c
         number = int(c.dqlite_version_number())
-        self.version_info = (number // 10000, number // 100 % 100, number % 100)
-        self.version = ".".join(map(str, self.version_info))
-        if self.version_info < OLDEST:
-            raise errors.LibraryTooOld(f"{_NEEDED}, but {path} is {self.version}. {remedy()}")
-        self.pinned = self.has("dbaccessor_guard_node")
-        self.has_pinned_sqlite = self.has("dbaccessor_peek_autocommit")
-        self.guards: NodeGuards
-        if self.pinned:
-            self.proven = True
-            self.guards = engine_guards.EngineGuards(path, ffi, c)
-        else:
-            from dbaccessor.unpatched import node_guards, versions
-
-            self.proven = self.version in versions.PROVEN
-            self.guards = node_guards.UnpatchedGuards(path, ffi, c)
+        self.version = f"{number // 10000}.{number // 100 % 100}.{number % 100}"
+        self.guards = engine_guards.EngineGuards(path, ffi, c)
 
     @property
     def sqlite_version(self) -> str:
         number = int(self.c.sqlite3_libversion_number())
         return f"{number // 1_000_000}.{number // 1000 % 1000}.{number % 1000}"
 
-    def has(self, symbol: str) -> bool:
-        try:
-            getattr(self.c, symbol)
-        except AttributeError:
-            return False
-        return True
-
-
-def library_path() -> str:
-    return library_file.path()
-
-
-def remedy() -> str:
-    """Return instructions for installing the engine."""
-    if os.environ.get(LIBRARY_VARIABLE):
-        return f"Correct or unset {LIBRARY_VARIABLE}"
-    reinstall = "rerun `pip install` with --force-reinstall --no-cache-dir"
-    if _NO_ENGINE.exists():
-        return f"The engine was not built because {_NO_ENGINE.read_text(encoding='utf-8')}. Fix that, then {reinstall}"
-    return f"To build the engine, {reinstall}, or run scripts/setup in a checkout"
-
 
 @functools.cache
 def load() -> Library:
-    """Load libdqlite once for this process, with our guards. Raises LibraryTooOld, which names the remedy."""
+    """Load the engine once for this process. Raises LibraryTooOld, with the remedy, for any other library or none."""
     os.environ.setdefault(_POOL_VARIABLE, _POOL_SIZE)
-    path = library_path()
+    path = library_file.path()
     ffi = cffi.FFI()
     ffi.cdef(_DECLARATIONS + engine_guards.DECLARATIONS)
     try:
         c: Any = ffi.dlopen(path, _NEVER_UNLOAD)
-        c.dqlite_version_number()
-    except (OSError, AttributeError) as error:  # AttributeError: the library has no version function.
-        raise errors.LibraryTooOld(f"{_NEEDED}, but {path} cannot be loaded: {error}. {remedy()}") from error
+    except OSError as error:
+        cause = error if Path(path).exists() else "no such file"  # cffi's message repeats the path three times.
+        raise errors.LibraryTooOld(f"the engine {path} cannot be loaded: {cause}. {library_file.remedy()}") from error
+    if not all(hasattr(c, function) for function in dir(c)):
+        raise errors.LibraryTooOld(
+            f"{path} is not the engine of this version of dbaccessor, and no other libdqlite is supported."
+            f" {library_file.remedy()}"
+        )
     return Library(path, ffi, c)

@@ -74,8 +74,7 @@ class Node:
         self._handle: Any = None
         self._callback: Any = None
         self._spread = secrets.SystemRandom().random()
-        # Writes to the C object, and exists only while the node runs. Hold the lock to use or to change it.
-        self._set_pace: Callable[[int, int], None] | None = None
+        # Other threads hold this lock while they use the handle, and `stop` clears the handle under it.
         self._settings_lock = threading.Lock()
 
     @property
@@ -104,8 +103,7 @@ class Node:
             code = c.dqlite_node_set_bind_address(handle, self.bind_address.encode())
             node_handle.check(library, handle, f"binding {self.name} to {self.bind_address}", code, passes=True)
             library.guards.attach(handle)
-            set_pace = library.guards.snapshot_pacer(handle)
-            for operation, code in self._configure(handle, is_paced=set_pace is not None):
+            for operation, code in self._configure(handle):
                 node_handle.check(library, handle, f"{operation} for {self.name}", code)
             code = c.dqlite_node_start(handle)
             if code != 0 and (failure := _disk_failure(library, handle)):
@@ -120,55 +118,47 @@ class Node:
             self._callback = None
             raise
         self._handle = handle
-        self._set_pace = set_pace
         self.pace_snapshots()
 
     def pace_snapshots(self) -> None:
         """Reschedule the next snapshot based on the node's files. Call this whenever the directory listing changes."""
         with contextlib.suppress(OSError):  # The node has just deleted a file, so another call follows.
-            pace = snapshot_pace.choose(
-                snapshot_pace.measure(self.directory), self._spread, pinned=self._library.pinned
-            )
+            pace = snapshot_pace.choose(snapshot_pace.measure(self.directory), self._spread)
             with self._settings_lock:
-                if self._set_pace is not None:
-                    self._set_pace(pace.threshold, pace.trailing)
+                if self._handle is not None:
+                    self._library.c.dbaccessor_pace_snapshots(self._handle, pace.threshold, pace.trailing)
 
     def commit_index(self) -> int | None:
-        """Return raft's commit index, or None if the node is not running. Requires the engine."""
-        with self._settings_lock:  # `stop` clears the handle under this lock.
+        """Return raft's commit index, or None if the node is not running."""
+        with self._settings_lock:
             return None if self._handle is None else int(self._library.c.dbaccessor_commit_index(self._handle))
 
     def log_indexes(self) -> tuple[int, int] | None:
-        """Return raft's commit index and last index, for monitoring only. Return None unless the engine is running."""
+        """Return raft's commit index and last index, for monitoring only. Return None if the node is not running."""
         c = self._library.c
         with self._settings_lock:
-            if self._handle is None or not self._library.has("dbaccessor_last_index"):
+            if self._handle is None:
                 return None
             return int(c.dbaccessor_commit_index(self._handle)), int(c.dbaccessor_last_index(self._handle))
 
     def disk_failure(self) -> str | None:
-        """Return the write error that has stopped raft until the next start, or None. Only the engine reports it."""
+        """Return the write error that has stopped raft until the next start, or None."""
         return None if self._handle is None else _disk_failure(self._library, self._handle)
 
     def has_raft_stopped(self) -> bool:
-        """Return whether an error has stopped raft until the next start. Only the engine reports it."""
-        is_reported = self._handle is not None and self._library.has("dbaccessor_raft_has_stopped")
-        return is_reported and bool(self._library.c.dbaccessor_raft_has_stopped(self._handle))
+        """Return whether an error has stopped raft until the next start."""
+        return self._handle is not None and bool(self._library.c.dbaccessor_raft_has_stopped(self._handle))
 
-    def _configure(self, handle: Any, *, is_paced: bool) -> Iterator[tuple[str, int]]:
+    def _configure(self, handle: Any) -> Iterator[tuple[str, int]]:
         """Apply the settings. Yield the name of each, and the library's return code."""
         c = self._library.c
         self._callback = self._make_callback()
         connect_code = c.dqlite_node_set_connect_func(handle, self._callback, self._library.ffi.NULL)
         yield "setting the connect function", connect_code
         yield "setting the latency", c.dqlite_node_set_network_latency_ms(handle, self._latency_ms)
-        if self._library.has("dqlite_node_set_busy_timeout"):
-            yield "setting the busy timeout", c.dqlite_node_set_busy_timeout(handle, _BUSY_TIMEOUT_MS)
+        yield "setting the busy timeout", c.dqlite_node_set_busy_timeout(handle, _BUSY_TIMEOUT_MS)
         # Prevent a snapshot during startup. After `recover`, it would get term 1 and so be treated as the oldest one.
         threshold = trailing = snapshot_pace.MAX_KEPT_ENTRIES
-        if not is_paced:
-            log.warning("libdqlite %s schedules snapshots by transaction count only", self._library.version)
-            threshold = snapshot_pace.choose(snapshot_pace.Sizes(), self._spread).threshold
         yield (
             f"setting the snapshot threshold to {threshold} transactions",
             c.dqlite_node_set_snapshot_params(handle, threshold, trailing),
@@ -181,7 +171,6 @@ class Node:
         with self._settings_lock:
             handle = self._handle
             self._handle = None
-            self._set_pace = None
         code = self._library.c.dqlite_node_stop(handle)
         if code != 0:
             log.warning("stopping %s returned %d: %s", self.name, code, node_handle.message(self._library, handle))
@@ -207,7 +196,7 @@ class Node:
 
 
 def _disk_failure(library: native.Library, handle: Any) -> str | None:
-    text = library.c.dbaccessor_disk_failure(handle) if library.pinned else None
+    text = library.c.dbaccessor_disk_failure(handle)
     return library.ffi.string(text).decode("utf-8", "replace") if text else None
 
 

@@ -16,14 +16,15 @@ from dbaccessor import timing
 from dbaccessor.dqlite import local_node, native
 from dbaccessor.dqlite.local_node import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
-from dbaccessor.dqlite.raft import guards
 from dbaccessor.dqlite.raft.entries import Committed
+from dbaccessor.dqlite.raft.read_index import Indexes
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.member import watchdog
 from dbaccessor.member.raft_watch import RaftWatch
 from dbaccessor.network.raft_terms import Terms
 from dbaccessor.state import commit_record
 from dbaccessor.state.identity import Identity
+from dbaccessor.support import advisories
 
 log = logging.getLogger(__name__)
 
@@ -38,9 +39,10 @@ _ABANDONED: list[Node] = []
 class NodeManager:
     """Runs at most one node. `probe` is the node's last response, or None. Any thread may read `terms`."""
 
-    def __init__(self, directory: Path, raft_guards: guards.Guards = guards.NONE) -> None:
+    def __init__(self, directory: Path) -> None:
+        if advisory := advisories.for_engine(native.load().sqlite_version):
+            log.warning("%s", advisory)
         self._directory = directory
-        self._guards = raft_guards
         self._node: Node | None = None
         # A call into libdqlite that has not returned yet, and its node, which libdqlite's threads are still using.
         self._pending_call: asyncio.Future[Any] | None = None
@@ -76,11 +78,11 @@ class NodeManager:
         return self._node is not None and self._node.has_raft_stopped()
 
     def commit_index(self) -> int | None:
-        """Return raft's commit index, or None if no node is running or its library does not report the index."""
-        return self._node.commit_index() if self._node is not None and native.load().pinned else None
+        """Return raft's commit index, or None if no node is running."""
+        return self._node.commit_index() if self._node is not None else None
 
     def log_indexes(self) -> tuple[int, int] | None:
-        """Return raft's commit index and last index, or None if they are unknown."""
+        """Return raft's commit index and last index, or None if no node is running."""
         return None if self._node is None else self._node.log_indexes()
 
     def leads(self) -> bool | None:
@@ -113,7 +115,7 @@ class NodeManager:
             latency_ms=latency_ms,
         )
         # Create `Terms` before the node listens, because it has to see every raft message to the node.
-        terms = self.terms = Terms(identity.dqlite_id, self._guards.new_indexes(node.commit_index))
+        terms = self.terms = Terms(identity.dqlite_id, Indexes(node.commit_index))
         terms.following.committed = committed or Committed()
         self.identity = identity
         call = self._call(node, node.start)

@@ -33,8 +33,6 @@ _SECONDS_PER_GIB = 60.0
 _POLL_SECONDS = 1.0
 # Keep one request open to a busy node. A series of short ones would all fail if its iterations were merely slow.
 _ANSWER_SECONDS: Final = 24 * 3600.0
-# Older libraries may run statements in their loop, and a statement may take minutes.
-_STATEMENTS_IN_THREADS: Final = (1, 18, 4)
 _REPORTED_SIGNALS: Final = (signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, STACKS_SIGNAL)
 _STUCK_EVENT_LOOP: Final = (
     "the watchdog is killing this member because it is using CPU time while its event loop is blocked; the stacks"
@@ -56,9 +54,8 @@ def enable() -> None:
 def limit_crash_reports() -> None:
     """Exit even if a stack dump blocks on stderr. Call this after enabling `faulthandler` and the watchdog."""
     library = native.load()
-    if library.has("dbaccessor_limit_crash_report"):
-        for number in _REPORTED_SIGNALS:
-            library.c.dbaccessor_limit_crash_report(number)
+    for number in _REPORTED_SIGNALS:
+        library.c.dbaccessor_limit_crash_report(number)
 
 
 def suspend() -> None:
@@ -82,8 +79,7 @@ class Watchdog:
             return
         async with asyncio.TaskGroup() as group:
             group.create_task(self._keep_resetting(_timer))
-            if native.load().version_info >= _STATEMENTS_IN_THREADS:
-                group.create_task(self._watch_nodes())
+            group.create_task(self._watch_nodes())
 
     async def _keep_resetting(self, timer: CpuTimer) -> None:
         # Queries keep other cores busy while the event loop sleeps, or waits for the disk.

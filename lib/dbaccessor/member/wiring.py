@@ -6,19 +6,17 @@ import asyncio
 import functools
 from collections.abc import Callable
 from pathlib import Path
+from typing import Protocol
 
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 from dbaccessor.client.connectors import MemberConnector
 from dbaccessor.conf import FILE_NAME
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.node_guards import Watch
-from dbaccessor.dqlite.raft import guards
 from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.dqlite.workarounds.snapshot_writing import SnapshotWriting
 from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.epoch import Epoch
-from dbaccessor.member import guard_choice
 from dbaccessor.member.address_watch import AddressWatch
 from dbaccessor.member.commands import Commands
 from dbaccessor.member.commit_barrier import CommitBarrier
@@ -55,6 +53,11 @@ from dbaccessor.state.store import Store
 from dbaccessor.status import Workers
 
 
+class Watch(Protocol):
+    async def run(self) -> None:
+        """Run until cancelled."""
+
+
 class Parts:
     """The parts of one worker. `Worker` describes the arguments. Create this on the worker's loop.
 
@@ -82,10 +85,9 @@ class Parts:
         )
 
         self._gate: ChangeGate = ChangeGate(lambda: local_leader.connect(self.node))
-        raft_guards = guard_choice.choose(self.store.data_dir, self._gate.is_changing)
-        self.node = NodeManager(self.store.data_dir, raft_guards)
+        self.node = NodeManager(self.store.data_dir)
 
-        self._create_network(raft_guards)
+        self._create_network()
         self._create_peers()
         self._create_databases(application)
         self._create_leader()
@@ -93,7 +95,7 @@ class Parts:
         self._create_reports(request_hook, workers)
         self.background = self._create_background()
 
-    def _create_network(self, raft_guards: guards.Guards) -> None:
+    def _create_network(self) -> None:
         """Create the transport, and the parts that handle the state exchanged over it."""
         self.dialer, self.proxy, self.raft_dialer = transport.create(
             on_request=self._handle_membership_request,
@@ -102,7 +104,6 @@ class Parts:
             on_refused=self.metrics.refused,
             terms=lambda: self.node.terms,
             data_dir=self.store.data_dir,
-            raft_guards=raft_guards,
         )
         self.listening = Listening(self.dialer, self.proxy)
         self.advertisement = Advertisement(
@@ -299,7 +300,6 @@ class Parts:
             DeletedDatabases(
                 databases=self.databases, cluster_view=self.cluster_view, commit_index=self.node.commit_index
             ),
-            *native.load().guards.watches(self.node.ask),
             Watchdog(lambda: self.node.local),
         )
 

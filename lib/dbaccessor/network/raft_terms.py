@@ -67,8 +67,6 @@ class Terms:
         self._followed_in = 0  # The newest term in which another node has followed this one.
         # Whether the node lacks so much of a leader's log that libdqlite cannot send the missing part.
         self.out_of_reach = False
-        # The newest term in which another node has asked for this node's vote.
-        self.asked_in = 0
         # How many messages leaders have sent to the node.
         self.spoken = 0
         # The connection on which the leader of the newest term sent its last message. Only the proxy's thread uses it.
@@ -142,9 +140,6 @@ class Terms:
             self._followed_in = term
             log.info("other nodes are following this node in term %d", term)
 
-    def _record_candidate(self, term: int) -> None:
-        self.asked_in = max(self.asked_in, term)
-
 
 class Listener:
     """Reads the bytes of one raft connection from `sender` before the node does. Use it on the proxy's thread."""
@@ -155,13 +150,11 @@ class Listener:
         # `silent`.
         self.heard_at = 0.0
         self.silent = False
-        # Returns whether the node has read everything that this object was given.
-        self.is_delivered: Callable[[], bool] = lambda: False
         # Returns whether the proxy has stopped reading this connection, because the node is not accepting data.
         self.is_backed_up: Callable[[], bool] = lambda: False
         self._sender = sender
         self._terms = terms
-        self._traffic = Traffic(self._record_message, self._record_stored, terms._record_candidate, self._record_any)
+        self._traffic = Traffic(self._record_message, self._record_stored, self._record_any)
         self._collector = EntryCollector(terms.recent_entries)
 
     @property
@@ -190,7 +183,7 @@ class Listener:
         self._terms.following.record_received(message)
         self._terms.backlog.record(message)
         self._terms.progress.record_received(self._sender, message)
-        self._terms.indexes.record_received(self._sender, message, self.is_delivered)
+        self._terms.indexes.record_received(message)
 
     def _record_stored(self, term: int, last_index: int) -> None:
         self._terms._record_follower(term)

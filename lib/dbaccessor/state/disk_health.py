@@ -23,7 +23,6 @@ from concurrent import futures
 from pathlib import Path
 from typing import NamedTuple
 
-from dbaccessor.dqlite import native
 from dbaccessor.state import free_space
 
 log = logging.getLogger(__name__)
@@ -36,6 +35,7 @@ _MIN_PAUSE_SECONDS = 0.5
 _MAX_PAUSE_SECONDS = 30.0
 # These errors are about the process, not the disk.
 _OUT_OF_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+_REPAIR_REMEDY = "repair the disk, and this member will resume"
 
 
 class Fault(NamedTuple):
@@ -106,7 +106,7 @@ class Disk:
             if fault is not None:  # The checks detect the cause, so they will also detect the recovery.
                 self._retry_at = self._clock()
             fault = fault or Fault(
-                f"a write to the disk that holds {self._directory} failed: {self.failure}", _repair_remedy()
+                f"a write to the disk that holds {self._directory} failed: {self.failure}", _REPAIR_REMEDY
             )
         if fault != self.fault:
             log.log(
@@ -120,7 +120,7 @@ class Disk:
             stats = os.statvfs(self._directory)
         except OSError as error:
             return Fault(
-                f"{self._directory} cannot be checked for free space: {error.strerror or error}", _repair_remedy()
+                f"{self._directory} cannot be checked for free space: {error.strerror or error}", _REPAIR_REMEDY
             )
         self.free_bytes = stats.f_bavail * stats.f_frsize
         return None if free_space.has_room(stats) else Fault(free_space.full(self._directory), free_space.REMEDY)
@@ -169,14 +169,5 @@ def _write(directory: Path) -> Fault | None:
             os.fdatasync(file.fileno())
     except OSError as error:
         if error.errno not in _OUT_OF_RESOURCES:
-            return Fault(f"the disk that holds {directory} rejects writes: {error.strerror or error}", _repair_remedy())
+            return Fault(f"the disk that holds {directory} rejects writes: {error.strerror or error}", _REPAIR_REMEDY)
     return None
-
-
-def _repair_remedy() -> str:
-    """Return the remedy for a disk fault.
-
-    A distribution's libdqlite may accept no more entries after a failed write, even if the disk recovers.
-    """
-    next_step = "this member will resume" if native.load().pinned else "then restart this member"
-    return f"repair the disk, and {next_step}"

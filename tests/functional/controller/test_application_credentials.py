@@ -10,12 +10,9 @@ from clusters.applications import stack as stack
 from clusters.loopback import Cluster
 from clusters.offline import hactl
 from controller.unit.database_records import Credential
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.network.tls import grants
-
-pytestmark = pytest.mark.skipif(not native.load().pinned, reason="only the engine can confine a connection")
 
 
 @pytest.fixture

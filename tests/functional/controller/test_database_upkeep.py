@@ -25,7 +25,6 @@ from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.epoch import Epoch
 from dbaccessor.state.reading import DATA
 from message_facts import with_facts
-from plugins import library_version
 
 EVERYTHING = """
 PRAGMA user_version = 7;
@@ -163,7 +162,6 @@ def test_a_restored_database_remembers_its_application(cluster, tmp_path):
 
 
 @pytest.mark.parametrize("is_whole", [True, False], ids=["whole backup", "backup without records"])
-@library_version.patched
 def test_restoring_an_abandoned_database_names_the_last_successor_and_needs_confirmation(cluster, tmp_path, is_whole):
     backup = str(tmp_path / "all.tar") if is_whole else backup_of(tmp_path, "CREATE TABLE item (n)")
     names = ("app-shop", "app-shop.20250101t000000", "app-shop.2")
@@ -259,7 +257,6 @@ def test_a_step_whose_answer_is_lost_takes_effect_once(cluster, tmp_path, monkey
     on_one_node(cluster, play)
 
 
-@library_version.patched
 def test_interrupted_restore_is_never_ready_with_partial_data_and_can_be_dropped(cluster, tmp_path):
     backup = backup_of(tmp_path, COUNTED.format(rows=1500))
 
@@ -288,7 +285,6 @@ def test_interrupted_restore_is_never_ready_with_partial_data_and_can_be_dropped
     on_one_node(cluster, play)
 
 
-@library_version.patched
 def test_interrupted_drop_exposes_no_partial_data_and_is_completed(cluster):
     async def play(_, databases):
         for number in itertools.count(1):
@@ -348,7 +344,6 @@ def test_request_based_on_an_outdated_record_changes_nothing(cluster):
         ["SELECT ha_controller_permit_vacuum()", "VACUUM", "VACUUM"],
     ],
 )
-@library_version.patched
 def test_the_engine_permits_one_vacuum_and_none_to_an_application(cluster, requests):
     async def send(connection, sql):
         if sql.startswith("SELECT"):
@@ -408,7 +403,6 @@ def writing(post):
 
 
 @pytest.mark.parametrize("mib", [20, pytest.param(300, marks=(pytest.mark.long, pytest.mark.timeout(900)))])
-@library_version.patched
 def test_a_restore_outlasts_the_leader_and_a_drop_frees_the_memory_of_every_member(cluster, tmp_path, mib):
     rows = mib << 10
     backup = backup_of(tmp_path, COUNTED.format(rows=rows))

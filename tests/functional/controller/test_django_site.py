@@ -15,11 +15,9 @@ import dbaccessor
 from clusters import hactl
 from clusters.loopback import Cluster
 from dbaccessor import dbapi
-from dbaccessor.dqlite import native, udf_limits
+from dbaccessor.dqlite import udf_limits
 from dbaccessor.network.tls import grants, signing
 from samples.certificate_authority import NOW, put
-
-pytestmark = pytest.mark.skipif(not native.load().pinned, reason="only the engine can confine a connection")
 
 DATABASE = "app-site"
 

@@ -14,7 +14,6 @@ from controller.unit import control_client, unix_http
 from controller.unit.failure import UNREACHABLE, Failure
 from injection.log_pipe import LogPipe
 from message_facts import has_facts
-from plugins import library_version
 from system import preloaded
 
 
@@ -42,7 +41,6 @@ def test_controllerd_starts_with_a_stalled_log_and_a_shells_file_limit(cluster, 
 
 
 @pytest.mark.long
-@library_version.patched
 def test_controllerd_exits_after_a_crash_although_its_log_is_stalled(cluster, log):
     cluster.before = ["prlimit", "--core=0"]
     cluster.form(1)

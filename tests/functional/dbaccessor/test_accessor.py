@@ -259,7 +259,7 @@ def test_listen_failure_raises_not_ready_with_a_remedy(cluster: Cluster):
 
 def test_missing_library_raises_library_too_old_immediately(cluster: Cluster, monkeypatch: pytest.MonkeyPatch):
     def load() -> None:
-        raise errors.LibraryTooOld("libdqlite >= 1.18.1 is needed")
+        raise errors.LibraryTooOld("the engine cannot be loaded")
 
     async def run() -> None:
         cluster.configure([0])

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor import ownconf
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite import library_file
 from plugins import library_version
 from system import preloaded, typed_commands
 
@@ -101,7 +101,7 @@ class Inventory:
 
     def run(self, *words: str, library: str = "") -> str:
         """Run Python to completion and return its output. `library` is where it would look for libdqlite."""
-        environment = {**ENVIRONMENT, native.LIBRARY_VARIABLE: library} if library else ENVIRONMENT
+        environment = {**ENVIRONMENT, library_file.LIBRARY_VARIABLE: library} if library else ENVIRONMENT
         done = subprocess.run(
             [sys.executable, *words],
             cwd=self.folder,

@@ -16,9 +16,7 @@ import pytest
 from clusters.loopback import Cluster
 from clusters.offline import database, hactl
 from dbaccessor import DbAccessor
-from dbaccessor.dqlite import native
 from dbaccessor.modes import Mode
-from plugins import library_version
 from system import private_network
 
 RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
@@ -83,7 +81,6 @@ async def check_deleted_databases(member: DbAccessor) -> None:
 
 
 @pytest.mark.long
-@library_version.patched
 @pytest.mark.parametrize("source", ["disks", "backup"])
 def test_released_members_with_shrunk_and_deleted_databases_continue(cluster: Cluster, source: str):
     folder = RELEASED / "format-7"
@@ -268,10 +265,9 @@ def check_members_with_snapshots(root, number, cluster_id, position, further_ans
         "audit: SELECT * FROM entry": (1, "2026-01-02 03:04:05", "opened the café"),
         "audit: SELECT rowid FROM found WHERE found MATCH 'cafe'": (1,),
         "audit: SELECT n FROM counter": (number,),
+        "audit: SELECT body->>'size' FROM document": (20,),
         **further_answers,
     }
-    if native.load().pinned:  # A distribution's SQLite may be too old for JSONB.
-        answers["audit: SELECT body->>'size' FROM document"] = (20,)
 
     said = private_network.run_isolated(WITH_SNAPSHOTS, root, folder / "connect-backup.tar.gz", position, *answers)
 
@@ -307,3 +303,21 @@ def test_released_members_keep_their_shared_commits_and_their_redirected_paths(t
 
     assert "redirected buy café False" in lines
     assert not list(program.iterdir())
+
+
+ON_THE_ENGINE = """
+import sys, dbaccessor
+db = dbaccessor.connect(sys.argv[1], "127.0.0.1", autocommit=True)
+db.execute("INSERT OR IGNORE INTO price VALUES (0.1 + 0.2)")
+for sql in ("SELECT count(*), max(n) FROM visit", "SELECT label FROM price", "PRAGMA integrity_check"):
+    print(db.execute(sql).fetchall())
+"""
+
+
+def test_data_from_a_distributions_libdqlite_keeps_its_rows_and_its_index_on_the_text_of_a_real(tmp_path: Path):
+    """Debian 13's libdqlite 1.18.1 and SQLite 3.46.1 wrote this state directory, which includes a snapshot."""
+    subprocess.run(["tar", "xf", RELEASED / "format-8" / "debian13.tar.gz", "-C", tmp_path], check=True)
+
+    output = private_network.run_isolated(ON_THE_ENGINE, tmp_path)
+
+    assert output.splitlines() == ["[(1500, 1500)]", "[('EUR 0.3',)]", "[('ok',)]"]

@@ -12,14 +12,10 @@ import subprocess
 import sys
 import time
 
-import pytest
-
 from clusters.loopback import LIB, Cluster
 from clusters.offline import database, hactl, insert, json_output, rows
 from controller.unit import unix_http
 from dbaccessor import errors
-from message_facts import has_facts
-from plugins.library_version import queries_on_threads, unpatched
 
 ENDLESS = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT count(*) FROM c"
 
@@ -135,7 +131,6 @@ def test_long_query_times_out_and_the_node_survives(cluster):
     assert cluster.terminate(0) == 0
 
 
-@queries_on_threads
 def test_control_c_interrupts_the_query_on_the_node(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
@@ -157,7 +152,6 @@ def test_control_c_interrupts_the_query_on_the_node(cluster):
     assert cluster.terminate(0) == 0, "a node stops in order only when no query runs"
 
 
-@queries_on_threads
 def test_node_interrupts_queries_abandoned_by_a_remote_client(cluster):
     cluster.form(1)
     insert(cluster, [0], [1])
@@ -176,24 +170,3 @@ def test_node_interrupts_queries_abandoned_by_a_remote_client(cluster):
 
     assert rows(cluster, [0]) == [1]
     assert cluster.terminate(0) == 0, "a node stops in order only when no query runs"
-
-
-@pytest.mark.long
-@queries_on_threads
-@unpatched
-def test_endless_write_does_not_block_the_stop(cluster):
-    cluster.constants["dbaccessor.member.node_manager.NodeManager.stop.limit_seconds"] = 1.0
-    cluster.constants["dbaccessor.unpatched.abandoned_statements.WRITER_GRACE_REPEATS"] = 10**6
-    cluster.form(1)
-    insert(cluster, [0], [1])
-    here = ("--namespace", "t", "--unlisted", "--timeout", "2", "--write", "--yes")
-
-    assert hactl("--state-dir", cluster.state_dir(0), "sql", *here, f"INSERT INTO t {ENDLESS}").returncode != 0
-
-    # The node does not interrupt this writer, as if its client were of an earlier version.
-    # Its process ends all the same, and says why it did so in this way.
-    assert cluster.terminate(0) == 1
-    assert has_facts((cluster.root / "0.log").read_text(), "waiting", "request", "not finished")
-    cluster.start(0)
-    cluster.wait(lambda: cluster.serving(0), "the controller to serve again")
-    assert rows(cluster, [0]) == [1]

@@ -375,9 +375,6 @@ def _free_ports(count: int) -> list[int]:
 def _run_child(described: dict[str, Any]) -> None:
     ports = described["ports"]
     if not described["guarded"]:
-        from dbaccessor.unpatched import wal_guard
-
-        wal_guard.install = lambda *_: None
         engine_guards.EngineGuards.attach = lambda *_: None
 
     def dial(name: str) -> int:

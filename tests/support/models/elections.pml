@@ -16,7 +16,7 @@
  * It leaves out changes of members, which member_changes.pml has, and disks that lose data.
  *
  * Set with -D:
- *   ID_1, ID_2, ID_3  the candidate's id in each node's vote requests, after the proxies (raft_aliases.py)
+ *   ID_1, ID_2, ID_3  the candidate's id in each node's vote requests (patch 0021)
  *   LAST_TERM         the search ends with this term
  */
 

@@ -8,8 +8,8 @@
  * - A change gives one node the vote, or takes it. Adding or removing a node without a vote changes no majority.
  * - Any time can pass between the gate's check and the change. This covers a promotion that waits for its member.
  *
- * On a distribution's libdqlite, lib/dbaccessor/unpatched/raft_guards.py holds the votes. The engine checks for the
- * commit in the same step in which it appends the change (patch 0023). That is the case here in which no time passes.
+ * The engine checks for the commit in the same step in which it appends the change (patch 0023).
+ * That is the case here in which no time passes.
  *
  * It leaves out the election of a sole voter, and disks that lose data.
  *

@@ -8,13 +8,12 @@ either kind must see it.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from dbaccessor.client.local_reads import proof
 from dbaccessor.dqlite.raft import file_format, protocol
 from dbaccessor.dqlite.raft.read_index import Indexes, ReadIndex
-from dbaccessor.unpatched.commit_bounds import CommitBounds
 from models.raft_model import Entry, Message, Server, World
 
 
@@ -31,7 +30,6 @@ class Member(Server):
     replica: list[Entry] = field(default_factory=list)
     stored: int = 0
     is_slow: bool = False
-    is_pinned: bool = False
 
     def restart(self, leaves_out: str = "") -> None:
         if self.state == "leader":
@@ -40,10 +38,7 @@ class Member(Server):
         self.indexes, self.inbox, self.outbox, self.replica = self.new_indexes(), [], [], []
 
     def new_indexes(self) -> Indexes:
-        return Indexes(lambda: self.commit) if self.is_pinned else CommitBounds(self.is_changing, is_proven=True)
-
-    def is_changing(self) -> bool:
-        return any(entry.voters is not None for entry in self.log[self.commit :])
+        return Indexes(lambda: self.commit)
 
 
 def _name(number: int) -> str:
@@ -61,13 +56,12 @@ def _on_the_wire(message: Message, most: int) -> protocol.Message:
 
 
 class ReplicaWorld(World):
-    """A cluster with replicas. `pinned` holds the numbers of the members that run our engine."""
+    """A cluster with replicas."""
 
-    def __init__(self, seed: int, voters: int | None = None, leaves_out: str = "", pinned: Container[int] = ()) -> None:
+    def __init__(self, seed: int, voters: int | None = None, leaves_out: str = "") -> None:
         super().__init__(seed, voters, leaves_out)
         self.members = [Member(server.number, server.log) for server in self.servers]
         for member in self.members:
-            member.is_pinned = member.number in pinned
             member.indexes = member.new_indexes()
         self.servers = list(self.members)
         self._appliers: dict[int, Iterator[None]] = {}
@@ -144,10 +138,7 @@ class ReplicaWorld(World):
         assert isinstance(server, Member)
         server.listen(message, self.leaves_out)
         if message.kind in ("entries", "have"):
-            inbox, is_ignored = server.inbox, self.leaves_out == "that the node has read them"
-            server.indexes.record_received(
-                message.source + 1, _on_the_wire(message, 0), lambda: is_ignored or message not in inbox
-            )
+            server.indexes.record_received(_on_the_wire(message, 0))
         server.inbox.append(message)
 
     def _take(self, member: Member, message: Message) -> None:
@@ -189,7 +180,7 @@ def read_locally(world: ReplicaWorld, own: Member, leader: Member) -> Iterator[b
 
     def position() -> int:
         is_withdrawn = own.starts != starts or len(_changes(replica)) != len(changes)
-        return 0 if is_withdrawn and leaves_out != "the withdrawal" else len(replica)
+        return 0 if is_withdrawn else len(replica)
 
     for _ in range(8):
         yield from [None] * random.randint(0, 25)
@@ -204,7 +195,7 @@ def read_locally(world: ReplicaWorld, own: Member, leader: Member) -> Iterator[b
             terms[_name(own.number)] = local_term
         if not answer.term or not _is_confirmed(answer.term, terms, voters, leaves_out):
             return
-        if position() < answer.needed <= _applied(answer, voters, position(), leaves_out):
+        if position() < answer.needed <= answer.commit:
             yield from world.advance(own, answer.term, answer.needed)
         if position() >= answer.needed or leaves_out == "waiting for the replica":
             seen = {entry.write for entry in replica if entry.write is not None}
@@ -213,11 +204,6 @@ def read_locally(world: ReplicaWorld, own: Member, leader: Member) -> Iterator[b
 
 
 def _weaken(leader: Member, answer: ReadIndex, leaves_out: str) -> ReadIndex:
-    if leaves_out == "the acknowledgements":
-        return answer._replace(needed=max(answer.commit, answer.changed))
-    if leaves_out == "the entries of earlier terms":
-        highest = max((index for index, _ in leader.indexes._acknowledged.values()), default=0)
-        return answer._replace(needed=max(answer.commit, highest))
     if leaves_out == "the leader's own disk":
         matches = [index for n, index in leader.match.items() if n in leader.voters - {leader.number}]
         has_majority = [i for i in matches if 2 * (1 + sum(other >= i for other in matches)) > len(leader.voters)]
@@ -229,12 +215,4 @@ def _weaken(leader: Member, answer: ReadIndex, leaves_out: str) -> ReadIndex:
 
 
 def _is_confirmed(term: int, terms: dict[str, int], voters: frozenset[str], leaves_out: str) -> bool:
-    if leaves_out == "three voters" and len(voters) < 3:
-        return max(terms.values()) <= term
     return leaves_out == "the voters' terms" or proof.is_confirmed(term, terms, voters)
-
-
-def _applied(answer: ReadIndex, voters: frozenset[str], position: int, leaves_out: str) -> int:
-    if leaves_out == "a majority of followers" and answer.followers:
-        return answer.needed
-    return proof.applied_index(answer, voters, position)

@@ -24,7 +24,6 @@ from xml.etree import ElementTree
 
 from engine.errors import BuildError
 
-from dbaccessor.dqlite import library_file
 from mutation import changed_engine
 from mutation.change import Change
 from mutation.changes import CHANGES
@@ -89,17 +88,13 @@ def copy_tree(to: Path) -> Path:
     return to
 
 
-def run_tests(
-    tree: Path, tests: Iterable[str], *options: str, is_unpatched: bool
-) -> tuple[subprocess.CompletedProcess[str], str]:
+def run_tests(tree: Path, tests: Iterable[str], *options: str) -> tuple[subprocess.CompletedProcess[str], str]:
     """Run these tests in a copy of the tree. Return the process, which has ended, and its JUnit report."""
     report = tree / "build" / "mutation.xml"
     report.unlink(missing_ok=True)
     env = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     # Before the installed product, which is the tree without any change.
     env["PYTHONPATH"] = os.pathsep.join(str(tree / part) for part in TREES)
-    if is_unpatched:
-        env[library_file.LIBRARY_VARIABLE] = library_file.SONAME
     common = ["-q", "-m", "not long", "-p", "no:cacheprovider", f"--timeout={TEST_SECONDS}", f"--junit-xml={report}"]
     ended = subprocess.run(
         [sys.executable, "-m", "pytest", *common, *options, *tests],
@@ -123,7 +118,7 @@ def attempt(tree: Path, change: Change) -> Verdict:
         return Verdict("BROKEN", str(error))
     try:
         file.write_bytes(changed)
-        ended, report = run_tests(tree, [change.test], "-x", is_unpatched=change.is_unpatched)
+        ended, report = run_tests(tree, [change.test], "-x")
     finally:
         file.write_bytes(before)
     return verdict(ended.returncode, report)
@@ -147,12 +142,10 @@ def try_all(changes: Sequence[Change], folder: Path) -> dict[Change, Verdict]:
     """Try the changes, two at a time, and print a row for each as soon as it is known."""
     folder.chmod(0o755)  # A test that runs the product as another user is skipped if that user cannot read it.
     tree = copy_tree(folder / "0")
-    for is_unpatched in {change.is_unpatched for change in changes}:
-        tests = sorted({change.test for change in changes if change.is_unpatched == is_unpatched})
-        unchanged, _ = run_tests(tree, tests, "-n", str(AT_ONCE), is_unpatched=is_unpatched)
-        if unchanged.returncode != 0:
-            print(unchanged.stdout)
-            sys.exit("These tests fail without any change: fix them first, since a red test proves nothing.")
+    unchanged, _ = run_tests(tree, sorted({change.test for change in changes}), "-n", str(AT_ONCE))
+    if unchanged.returncode != 0:
+        print(unchanged.stdout)
+        sys.exit("These tests fail without any change: fix them first, since a red test proves nothing.")
     free: queue.SimpleQueue[Path] = queue.SimpleQueue()
     free.put(tree)
     for number in range(1, AT_ONCE):

@@ -6,8 +6,6 @@ that define `changed`; `original` is what stood there before. All names of the m
 A change of our own C has a file of engine/src as `where`. It replaces the text `old`, which stands there once, by
 `instead`. Only that file is compiled again.
 
-With `is_unpatched`, the test runs on a distribution's libdqlite, because the engine does not need the changed code.
-
 Choose a test of the rule itself in tests/unit: it is fast, and it keeps its name longest.
 """
 
@@ -22,7 +20,6 @@ class Change:
     where: str
     instead: str
     test: str
-    is_unpatched: bool = False
     old: str = ""
 
     @property

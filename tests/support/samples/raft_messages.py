@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-import itertools
 import struct
-
-from dbaccessor.dqlite.raft import protocol
-from dbaccessor.unpatched import raft_aliases
 
 
 def words(*values: int) -> bytes:
@@ -50,18 +46,10 @@ def request_vote_result(term: int) -> bytes:
     return message(4, words(term, 1, 0))
 
 
-def install_snapshot(term: int, configuration: bytes, data: bytes, unused: bytes = b"") -> bytes:
-    """Return an InstallSnapshot. Older libraries end the header with an `unused` word."""
-    header = words(term, 10, term, 2, len(configuration)) + configuration + words(len(data)) + unused
+def install_snapshot(term: int, configuration: bytes, data: bytes) -> bytes:
+    header = words(term, 10, term, 2, len(configuration)) + configuration + words(len(data))
     return message(5, header, data)
 
 
 def timeout_now(term: int) -> bytes:
     return message(6, words(term, 10, term))
-
-
-def with_aliases(data: bytes, *cuts: int) -> bytes:
-    """Return a connection's bytes as rewritten by a proxy's aliases, when they arrive split at these offsets."""
-    messages = protocol.Messages()
-    chunks = [memoryview(data)[start:end] for start, end in itertools.pairwise([0, *sorted(cuts), len(data)])]
-    return b"".join(protocol.join(raft_aliases.rewrite(messages.feed(chunk))) for chunk in chunks)

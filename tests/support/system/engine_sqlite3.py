@@ -10,7 +10,6 @@ import functools
 import importlib
 import importlib.util
 import shutil
-import sqlite3
 import sys
 import tempfile
 from pathlib import Path
@@ -19,7 +18,7 @@ from unittest import mock
 
 import pytest
 
-from dbaccessor.dqlite import library_file, native
+from dbaccessor.dqlite import library_file
 
 # The name by which Python's extension module asks the loader for SQLite, and a replacement of the same length.
 _SYSTEM_LIBRARY = b"libsqlite3.so.0\0"
@@ -35,8 +34,6 @@ def load() -> ModuleType:
     Its library is a copy of the engine's file, which the hooks of this process's nodes do not affect. It does not see
     the locks of the first `sqlite3`, so the two must never have the same file open.
     """
-    if not native.load().pinned:
-        return sqlite3  # A distribution's libdqlite shares its SQLite with Python.
     extension = Path(importlib.util.find_spec("_sqlite3").origin)
     if not extension.is_file() or _SYSTEM_LIBRARY not in extension.read_bytes():
         pytest.skip("this Python has its SQLite built in")

@@ -8,7 +8,6 @@ import unit_status
 from control_socket import Status
 from dbaccessor.epoch import Epoch
 from dbaccessor.status import Cluster, Conf, Headline, Line, Member
-from message_facts import has_facts
 
 MEMBERS = tuple(Member(controller_id=str(n), role="voter", leader=not n, answers=True) for n in range(3))
 HEALTHY = Cluster(uuid="u-1", leader="0", health="healthy", ha=True, may_lose=1, members=MEMBERS)
@@ -32,10 +31,6 @@ LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quoru
         (None, ops.WaitingStatus("controllerd is not responding yet")),
         (said(LEADER), ops.ActiveStatus(LEADER.text)),
         (said(BLOCKED), ops.BlockedStatus(BLOCKED.text)),
-        (
-            replaced(said(LEADER), dqlite_proven=False, dqlite_version="1.18.9"),
-            ops.ActiveStatus("leader, 3/3 nodes; libdqlite 1.18.9 is untested"),
-        ),
         # After a refresh, the earlier version runs until it is this unit's turn.
         (SERVING, ops.ActiveStatus("controllerd is serving")),
         (Status(state="starting"), ops.WaitingStatus("controllerd is starting")),
@@ -43,13 +38,6 @@ LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quoru
 )
 def test_of_node_shows_the_node_status_from_controllerd(status: Status | None, shown: ops.StatusBase):
     assert unit_status.from_node(status) == shown
-
-
-def test_of_node_warns_of_a_libdqlite_that_corrupts_data():
-    shown = unit_status.from_node(replaced(said(LEADER), dqlite_version="1.18.0"))
-
-    assert isinstance(shown, ops.ActiveStatus)
-    assert has_facts(shown.message, "can corrupt stored data", "hactl status", LEADER.text)
 
 
 @pytest.mark.parametrize(

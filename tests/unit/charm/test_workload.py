@@ -43,7 +43,6 @@ def test_the_service_runs_controllerd_with_the_charm_s_own_python_and_code(machi
     jobs = f"--jobs-dir {paths.JOBS_DIR} --jobs-socket {paths.JOBS_SOCKET}"
     assert command == f"{sys.executable} -m controller.daemon {files} {jobs} --log-level info"
     assert variables["PYTHONPATH"] == f"{machine.charm_dir}/lib"
-    assert "LD_LIBRARY_PATH" not in variables  # A source tree brings no library along.
 
 
 def test_service_always_restarts_and_starts_at_boot(machine: Machine):
@@ -97,17 +96,6 @@ def test_controllerd_can_ask_for_a_hook(machine: Machine):
     command = shlex.split(environment(paths.UNIT_FILE.read_text())["HA_CONTROLLER_NOTIFY"])
     assert command[:3] == ["juju-exec", "-u", UNIT]
     assert command[3:] == ["JUJU_DISPATCH_PATH=hooks/db-state-changed", f"{machine.charm_dir}/dispatch"]
-
-
-def test_a_staged_library_is_found_by_service_and_hactl(machine: Machine):
-    folder = machine.charm_dir / "usr" / "lib" / "x86_64-linux-gnu"
-    folder.mkdir(parents=True)
-    (folder / "libdqlite.so.0").write_text("")
-
-    workload.install(machine.charm_dir, UNIT, Options())
-
-    assert environment(paths.UNIT_FILE.read_text())["LD_LIBRARY_PATH"] == str(folder)
-    assert f"LD_LIBRARY_PATH='{folder}'" in paths.HACTL.read_text()
 
 
 def test_hactl_on_the_path_runs_the_charm_s_client_with_all_arguments(machine: Machine):
@@ -175,24 +163,9 @@ def test_changed_service_code_requires_a_restart(machine: Machine, change: str):
         case "schema":
             (lib / "0002.sql").write_text("")
         case _:
-            folder = machine.charm_dir / "usr" / "lib" / "x86_64-linux-gnu"
-            folder.mkdir(parents=True)
-            (folder / "libdqlite.so.0").write_text("")
-
-    assert workload.install(machine.charm_dir, UNIT, Options())
-
-
-@pytest.mark.parametrize("name", ["libdqlite.so.0", "libuv.so.1"])
-def test_a_library_with_the_same_name_and_other_content_requires_a_restart(machine: Machine, name: str):
-    folder = machine.charm_dir / "usr" / "lib" / "x86_64-linux-gnu"
-    folder.mkdir(parents=True)
-    for library in ("libdqlite.so.0", "libuv.so.1"):
-        (folder / f"{library}.0.0").write_text("old")
-        (folder / library).symlink_to(f"{library}.0.0")
-    workload.install(machine.charm_dir, UNIT, Options())
-    assert not workload.install(machine.charm_dir, UNIT, Options())
-
-    (folder / name).write_text("new")
+            folder = machine.charm_dir / "lib" / "dbaccessor" / "dqlite"
+            folder.mkdir(parents=True, exist_ok=True)
+            (folder / "libdqlite.so.0").write_text("new")
 
     assert workload.install(machine.charm_dir, UNIT, Options())
 

@@ -7,7 +7,7 @@ import pytest
 from dbaccessor import errors
 from message_facts import has_facts
 
-# Every code that libdqlite 1.18.1 and 1.18.7 answer with: Dqlite's own, and SQLite's primary codes. An extended code
+# Every code that libdqlite responds with: Dqlite's own, and SQLite's primary codes. An extended code
 # of SQLite (its low byte is the primary one) follows its primary code, except where it is listed.
 NOTHING_DONE = {
     10250: errors.NotLeader,  # SQLITE_IOERR | 40 << 8, Dqlite's "not leader".
@@ -65,7 +65,7 @@ DOUBTFUL = {
     11: "SQLITE_CORRUPT",
     27: "SQLITE_NOTICE",
     28: "SQLITE_WARNING",
-    100: "SQLITE_ROW; 1.18.1 answers RETURNING with it",
+    100: "SQLITE_ROW",
     101: "SQLITE_DONE",
     29: "a primary code that SQLite does not have yet",
     1000: "none of Dqlite's",
@@ -94,9 +94,7 @@ def test_an_index_that_does_not_match_its_table_is_refused_and_not_retried(chang
 @pytest.mark.parametrize("code", DOUBTFUL)
 def test_ambiguous_codes_make_writes_indefinite_and_spoil_the_connection(code: int):
     assert type(errors.from_failure(code, "text", changes=True)) is errors.Indefinite
-    assert type(errors.from_failure(code, "text", changes=False)) is (
-        errors.Refused if code == errors.ROW else errors.NotReady
-    )
+    assert type(errors.from_failure(code, "text", changes=False)) is errors.NotReady
     assert errors.spoils_connection(code)
 
 
@@ -141,14 +139,6 @@ def test_query_overtaken_by_lost_leadership_is_not_ready(text: str):
     assert type(errors.from_failure(1, text, changes=False)) is errors.NotReady
     assert type(errors.from_failure(1, text, changes=True)) is errors.Refused
     assert type(errors.from_failure(1, f"near {text!r}: syntax error", changes=False)) is errors.Refused
-
-
-@pytest.mark.parametrize("changes", [True, False])
-def test_raft_not_leader_code_is_distinguished_from_sqlite_out_of_memory(changes):
-    error = errors.from_failure(7, "no more rows available", changes=changes)
-
-    assert (type(error), error.code) == (errors.NotLeader, errors.NOT_LEADER)
-    assert type(errors.from_failure(7, "out of memory", changes=changes)) is errors.Refused
 
 
 def test_a_full_database_names_both_limits_before_the_remedy():

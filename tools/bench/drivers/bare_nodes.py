@@ -19,7 +19,7 @@ import cffi
 from bench.cluster import ROOT, BenchError
 from dbaccessor import errors, timing
 from dbaccessor.client.sync.connection import SyncConnection, run_blocking
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite import library_file
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import Request, RequestType, Role
 
@@ -67,7 +67,7 @@ def running(folder: Path) -> Iterator[SyncConnection]:
 def _serve(number: int, address: bytes, directory: bytes) -> None:
     ffi = cffi.FFI()
     ffi.cdef(_DECLARATIONS)
-    c: Any = ffi.dlopen(native.library_path())
+    c: Any = ffi.dlopen(library_file.path())
     node = ffi.new("void **")
     if (
         c.dqlite_node_create(number, address, directory, node)

@@ -319,7 +319,7 @@ class Transaction:
         may_be_stale = isinstance(error, Exception) and not isinstance(
             error, (errors.NotReady, errors.NotLeader, errors.Indefinite)
         )
-        if isinstance(error, errors.Refused) and error.code in (errors.ROW, errors.READER_ENDED, *errors.INCONSISTENT):
+        if isinstance(error, errors.Refused) and error.code in (errors.READER_ENDED, *errors.INCONSISTENT):
             may_be_stale = False  # Caused by the library, not by stale data, so a retry would not help.
         try:
             if self._has_sent and may_be_stale:

@@ -9,5 +9,5 @@ A query passes through these modules:
 1. `session` (DB-API) or `database` (asyncio) receives it, and asks `freshness` how recent the result must be.
 2. `reader` decides whether the replica may answer it.
 3. `replica_client` asks the leader, and checks the response with `proof`. `attachment` keeps that client connected.
-4. `connection_pool` lends a `replica_connection`, which runs the query on the SQLite that `library` has chosen.
+4. `connection_pool` lends a `replica_connection`, which runs the query on the engine's SQLite.
 """

@@ -7,6 +7,7 @@ the GIL. When SQLite needs a callback, the C code sends a request back to Python
 from __future__ import annotations
 
 import ctypes
+import functools
 import operator
 import sqlite3
 import weakref
@@ -19,6 +20,7 @@ from dbaccessor.client.local_reads import engine_messages, sqlite_errors
 from dbaccessor.client.local_reads.engine_messages import decode, encode, to_plain_value
 from dbaccessor.client.local_reads.guard import PROGRESS_STEPS, Guard
 from dbaccessor.client.local_reads.queries import PART_ROWS, Part, PartWithInvalidText
+from dbaccessor.dqlite import library_file
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
@@ -44,10 +46,11 @@ class _Handle(ctypes.Structure):
     )
 
 
-def load(path: str) -> ctypes.CDLL | None:
-    """Return the library at `path`, or None if it is missing or is not the engine."""
+@functools.cache
+def load() -> ctypes.CDLL | None:
+    """Return the engine, or None if this installation lacks it."""
     try:
-        engine = ctypes.CDLL(path)
+        engine = ctypes.CDLL(library_file.path())
         # The ctypes defaults are correct for all other results and arguments.
         engine.dbaccessor_query_message.restype = c_char_p
     except (OSError, AttributeError) as error:
@@ -57,7 +60,10 @@ def load(path: str) -> ctypes.CDLL | None:
 
 
 class EngineSqlite:
-    """A connection of the engine's SQLite. `library.Sqlite` describes the methods."""
+    """A connection of the engine's SQLite, with sqlite3's four methods that define functions and collations.
+
+    The methods raise sqlite3.Error. If a callback has ended the query, they raise the callback's exception.
+    """
 
     def __init__(self, engine: ctypes.CDLL, uri: str, busy_seconds: float, guard: Guard) -> None:
         self._engine = engine
@@ -89,30 +95,34 @@ class EngineSqlite:
         self._define(_COLLATION, name, argument_count=0, implementation=compare)
 
     def authorize(self) -> None:
+        """Ask the Guard about every statement from now on. SQLite then compiles its cached statements again."""
         self._check(self._engine.dbaccessor_query_authorize(self._pointer))
 
     def query(self, sql: str) -> Part:
+        """Run a statement, and return all its rows. This also works while a query of `start` is unfinished."""
         rows, _, _ = self._run(encode((sql,)), max_rows=_ALL_ROWS)
         return rows
 
     def start(self, statement: Statement, values: tuple[Value, ...]) -> tuple[Part, tuple[str, ...]]:
+        """Start a query. Return the first part of its result, and the names of its columns."""
         request = engine_messages.encode_query(statement.sql, values)
         rows, columns, has_more = self._run(request, max_rows=PART_ROWS)
         if has_more:
             return self._fill_part(rows), columns
         return rows, columns
 
-    def declared_types(self) -> tuple[str, ...] | None:
-        if not hasattr(self._engine, "dbaccessor_query_types"):  # The engine of 0.5.0 lacks it.
-            return None
+    def declared_types(self) -> tuple[str, ...]:
+        """Return the declared types of the last statement's columns."""
         self._check(self._engine.dbaccessor_query_types(self._pointer))
         _, types = engine_messages.decode_result(self._handle.output[: self._handle.output_size])
         return types
 
     def fetch(self) -> Part:
+        """Return the next part of the started query. The last part has fewer than PART_ROWS rows."""
         return self._fill_part([])
 
     def end(self) -> None:
+        """End the started query before its last part, or after an error."""
         self._engine.dbaccessor_query_end(self._pointer)
         self._callbacks.aggregates.clear()
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.client.core.leader_check import MIN_VOTERS
-from dbaccessor.client.local_reads import library, sqlite_errors
+from dbaccessor.client.local_reads import sqlite_errors
 from dbaccessor.client.local_reads.queries import LocalQuery
 from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.client.sync.connection import SyncConnection, run_blocking
@@ -34,8 +34,7 @@ _SIZE_QUERY: Final = Query("SELECT page_count * page_size FROM pragma_page_count
 def read(route: SessionRoute, query: LocalQuery, max_bytes: int) -> Rows | None:
     """Return a linearizable result, or None if the cluster has enough voters for replicas.
 
-    Raises Refused if the database is larger than `max_bytes`, other DbAccessorErrors, and SchemaMismatch if the query
-    asks for another version of the schema.
+    Raises Refused if the database is larger than `max_bytes`, and other DbAccessorErrors.
     """
     retries = route.retries()
     try:
@@ -45,7 +44,7 @@ def read(route: SessionRoute, query: LocalQuery, max_bytes: int) -> Rows | None:
             is_fetched = run_blocking(retries.run(_fetch_if_cluster_is_small, route, path, max_bytes, retries.deadline))
             if not is_fetched:
                 return None
-            connection = ReplicaConnection(library.chosen(), path, query.definitions)
+            connection = ReplicaConnection(path, query.definitions)
         return connection.run(query, release=connection.close)
     except sqlite3.Error as error:
         interruptions.reraise_if_from_signal(error)

@@ -1,7 +1,7 @@
 """Decides what a query on the replica may do, and when it must end.
 
 SQLite checks both through callbacks: the authorizer while it compiles a statement, and the progress handler while it
-runs one. `engine_sqlite` and `dbaccessor.unpatched.python_sqlite` forward both to a `Guard`.
+runs one. `engine_sqlite` forwards both to a `Guard`.
 """
 
 from __future__ import annotations

@@ -33,22 +33,16 @@ class LocalQuery(NamedTuple):
 
     - `timeout_seconds`: how long SQLite may work on it. The program's time between two fetches does not count.
     - `definitions`: the program's functions that it needs. The leader lacks them, so it cannot run such a query.
-    - `schema_version`: the version of the schema that the result must come from, None for any
     - `is_cancelled`: returns True once the caller no longer waits for the result
-    - `take_types`: called with the declared types of the result's columns, if the library reports them
+    - `take_types`: called with the declared types of the result's columns
     """
 
     statement: Statement
     values: tuple[Value, ...]
     timeout_seconds: float
     definitions: Definitions = ()
-    schema_version: int | None = None
     is_cancelled: Callable[[], bool] | None = None
     take_types: Callable[[tuple[str, ...]], None] | None = None
-
-
-class SchemaMismatch(Exception):
-    """The replica's schema is older or newer than the query's `schema_version`."""
 
 
 class PartWithInvalidText(list[tuple[Any, ...]]):

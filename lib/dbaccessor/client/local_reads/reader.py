@@ -19,7 +19,7 @@ from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.local_reads import forks, freshness, library, sqlite_errors
 from dbaccessor.client.local_reads.attachment import Attachment, warn_once
 from dbaccessor.client.local_reads.connection_pool import ConnectionPool
-from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults, SchemaMismatch
+from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.client.sync.client import Client
@@ -55,7 +55,7 @@ class LocalReader:
     def __init__(self, state_dir: Path, client: Client) -> None:
         self.client = client
         self._pools: list[forks.Pool] = []
-        self._pool = self.add_pool(lambda path, definitions: ReplicaConnection(library.chosen(), path, definitions))
+        self._pool = self.add_pool(ReplicaConnection)
         self._open_results = OpenResults()
         self._attachment = Attachment(state_dir, client, on_detach=self.close_idle)
 
@@ -113,8 +113,6 @@ class LocalReader:
             if pooled is None:
                 return None
             rows = pooled.connection.run(query, release=functools.partial(self._pool.release, pooled))
-        except SchemaMismatch:
-            return None
         except sqlite3.Error as error:
             interruptions.reraise_if_from_signal(error)
             _raise_if_final(error, database, query)

@@ -190,7 +190,7 @@ class ReplicaClient:
         answer = self._ask_leader_and_witnesses(deadline=began_at + _LEADER_SECONDS)
         position = self._shared.position
         is_behind = 0 < position < answer.needed  # The position of a withdrawn replica is 0.
-        if is_behind and answer.needed <= proof.applied_index(answer, self._offer.voters, position):
+        if is_behind and answer.needed <= answer.commit:
             self._ask_applier(shared_state.ADVANCE.pack(shared_state.ADVANCE_MARK, answer.term, answer.needed))
             position = self._shared.position
         if position < answer.needed:

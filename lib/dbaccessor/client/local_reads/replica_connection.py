@@ -13,9 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import sqlite_errors
+from dbaccessor.client.local_reads import library, sqlite_errors
 from dbaccessor.client.local_reads.guard import Guard
-from dbaccessor.client.local_reads.library import Connect
 from dbaccessor.client.local_reads.queries import (
     PART_ROWS,
     Definitions,
@@ -24,7 +23,6 @@ from dbaccessor.client.local_reads.queries import (
     PartIterator,
     PartWithInvalidText,
     RowsWithValidText,
-    SchemaMismatch,
     Streamed,
 )
 from dbaccessor.dqlite import udf_loader
@@ -49,19 +47,19 @@ _streaming: set[ReplicaConnection] = set()
 class ReplicaConnection:
     """A read-only SQLite connection to one database of the replica. It runs one query at a time.
 
-    `connect` is the SQLite library to use. The constructor raises sqlite3.Error.
+    The constructor raises sqlite3.Error.
     """
 
     is_between_statements = False  # It is always running a query while it is out of its pool.
 
-    def __init__(self, connect: Connect, path: Path, definitions: Definitions = ()) -> None:
+    def __init__(self, path: Path, definitions: Definitions = ()) -> None:
         self.is_open = True
         self._guard = Guard()
         self._has_definitions = bool(definitions)
         self._schema_version: int | None = None
         self._has_converted_columns = True
         self._has_views = False
-        self._sqlite = connect(f"{path.as_uri()}?mode=ro", _BUSY_SECONDS, self._guard)
+        self._sqlite = library.connect(f"{path.as_uri()}?mode=ro", _BUSY_SECONDS, self._guard)
         try:
             self._sqlite.query("PRAGMA query_only = ON")
             udf_loader.define_on(self._sqlite)
@@ -84,7 +82,6 @@ class ReplicaConnection:
 
         - sqlite3.Error if the query has failed, or if only the leader can answer it
         - NotReady if the query has timed out or was cancelled, and Refused if it has exceeded another limit
-        - SchemaMismatch if the query asks for another version of the schema
 
         Any other exception closes the connection instead.
         """
@@ -93,14 +90,11 @@ class ReplicaConnection:
         guard.is_cancelled = query.is_cancelled
         try:
             self._refresh_schema()
-            # The applier may commit a migration at any moment, so the version is checked before and after the start.
-            self._require_schema(query.schema_version)
             first_part, columns = self._sqlite.start(query.statement, query.values)
             if query.take_types is not None:
-                query.take_types(self._sqlite.declared_types() or ())
+                query.take_types(self._sqlite.declared_types())
             if guard.has_compiled:
                 self._inspect_schema()
-            self._require_schema(query.schema_version)
             if self._has_converted_columns or len(columns) > wide_rows.MAX_COLUMNS:
                 raise sqlite3.NotSupportedError("only the leader can return this query's result")
         except BaseException as error:
@@ -146,17 +140,11 @@ class ReplicaConnection:
     def _end_failed_query(self, error: BaseException, release: Callable[[], None]) -> None:
         """Release the connection after an ordinary error. Close it after any other, because its state is unknown."""
         self._end_query()
-        is_ordinary = isinstance(error, sqlite3.Error | errors.DbAccessorError | SchemaMismatch)
+        is_ordinary = isinstance(error, sqlite3.Error | errors.DbAccessorError)
         if is_ordinary and not interruptions.is_from_handler(error):
             release()
         else:
             self.close()
-
-    def _require_schema(self, version: int | None) -> None:
-        if version is not None:
-            self._inspect_schema()
-            if self._schema_version != version:
-                raise SchemaMismatch
 
     def _refresh_schema(self) -> None:
         """Make SQLite load the current schema, if the next query might otherwise use an outdated one.

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import dataclasses
 import math
 import time
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import fetched_copy, freshness, library, shared_state
-from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults, SchemaMismatch
+from dbaccessor.client.local_reads import fetched_copy, freshness, shared_state
+from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults
 from dbaccessor.client.local_reads.reader import LOCAL_VERBS, LocalReader
 from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.dqlite.protocol.results import Result, TypedResult
-from dbaccessor.sql import statements, wide_rows
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
@@ -22,9 +20,6 @@ _RETRY_SECONDS: Final = 0.002
 _RECOUNT_SECONDS: Final = 0.05  # The pause between attempts that ask the leader for its voters.
 # A query that the leader could run instead waits only this long for the replica.
 _SHORT_WAIT_SECONDS: Final = 2.0
-# `statements.read` would reject the internal function in this query, so it parses a placeholder that also has one
-# parameter and three columns.
-_TYPES_STATEMENT: Final = dataclasses.replace(statements.read("SELECT ?, 1, 2"), sql=wide_rows.TYPES_QUERY)
 
 
 class LocalSession(Session):
@@ -49,7 +44,7 @@ class LocalSession(Session):
             self.reader.wait_for_first_attempt(self._limits.wait_seconds / 2)
             moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
             query = LocalQuery(statement, values, self._limits.statement_seconds)
-            result = self._read_replica(query, moment, statement.sql)
+            result = self._read_replica(query, moment)
             if result is not None:
                 return result
         try:
@@ -66,7 +61,6 @@ class LocalSession(Session):
         statement: Statement,
         values: tuple[Value, ...],
         definitions: Definitions,
-        leader_sql: str,
         substitute: Statement | None = None,
     ) -> Result | str:
         """Run a query that calls the program's own functions, and so cannot go to the leader.
@@ -74,10 +68,9 @@ class LocalSession(Session):
         If the replica is not ready, this method waits for it, and raises NotReady after the session's `wait_seconds`.
         If waiting would not help, it returns the reason instead of a result.
 
-        `leader_sql` is a query with the same declared types that the leader can compile. `substitute` is a query that
-        the leader may run instead. If it is given, the wait is short, happens once per outage, and ends by returning a
-        reason. A cluster without replicas then copies only a small database, and this method raises Refused for a
-        larger one.
+        `substitute` is a query that the leader may run instead. If it is given, the wait is short, happens once per
+        outage, and ends by returning a reason. A cluster without replicas then copies only a small database, and this
+        method raises Refused for a larger one.
         """
         if statement.verb not in LOCAL_VERBS:
             return f"{statement.verb} runs on the leader"
@@ -93,10 +86,10 @@ class LocalSession(Session):
         deadline = time.monotonic() + wait_seconds
         state_at_start = self.reader.state
         while True:
-            result = self._read_replica(query, moment, leader_sql)
+            result = self._read_replica(query, moment)
             state = self.reader.state
             if result is None and state.lasting:
-                result = self._read_fetched_copy(query, leader_sql, max_copy_bytes)
+                result = self._read_fetched_copy(query, max_copy_bytes)
             if result is not None:
                 self._has_timed_out = False
                 return result
@@ -114,44 +107,28 @@ class LocalSession(Session):
                 raise errors.NotReady(f"this query needs the replica, which is not ready: {reason}")
             time.sleep(_RECOUNT_SECONDS if state.lasting else _RETRY_SECONDS)
 
-    def _read_replica(self, query: LocalQuery, moment: float, leader_sql: str) -> Result | None:
+    def _read_replica(self, query: LocalQuery, moment: float) -> Result | None:
         """Return a result that includes every commit before `moment`, or None if the replica cannot answer now."""
         types: list[str] = []
         if query.statement.wants_types:
-            if not self.reader.is_attached():
-                return None
-            query = self._with_types(query, leader_sql, types)
+            query = query._replace(take_types=types.extend)
         rows = self.reader.read(self._database, query, moment)
         if rows is None:
             return None
         return self._make_result(query.statement, rows, types)
 
-    def _read_fetched_copy(self, query: LocalQuery, leader_sql: str, max_bytes: int) -> Result | None:
+    def _read_fetched_copy(self, query: LocalQuery, max_bytes: int) -> Result | None:
         """Run the query on a copy of the leader's database. Return None if there are enough voters for replicas."""
         types: list[str] = []
         if query.statement.wants_types:
-            query = self._with_types(query, leader_sql, types)
+            query = query._replace(take_types=types.extend)
         try:
             rows = self._guarded(fetched_copy.read, self._route, query, max_bytes)
-        except SchemaMismatch:
-            raise errors.NotReady("the schema changed while the query was starting: retry the query") from None
         finally:
             self._used_leader_at = freshness.now()
         if rows is None:
             return None
         return self._make_result(query.statement, rows, types)
-
-    def _with_types(self, query: LocalQuery, leader_sql: str, types: list[str]) -> LocalQuery:
-        """Return a query that fills `types` with the declared types of its columns.
-
-        Python's sqlite3 does not report them, so with that library the leader does. Its answer is valid for one version
-        of the schema, which the query then requires.
-        """
-        if library.reports_declared_types():
-            return query._replace(take_types=types.extend)
-        encoded_types, schema_version, _ = super().run(_TYPES_STATEMENT, (leader_sql,)).returned.one()
-        types.extend(wide_rows.decode(encoded_types))
-        return query._replace(schema_version=schema_version)
 
     def _make_result(self, statement: Statement, rows: Rows, types: list[str]) -> Result:
         self._open_results.add(rows)

@@ -13,7 +13,6 @@ from dbaccessor.client.local_reads import engine_messages, engine_sqlite
 from dbaccessor.client.local_reads.engine_sqlite import EngineSqlite
 from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.client.local_reads.queries import Part
-from dbaccessor.dqlite import library_file
 from dbaccessor.sql.values import Value
 
 # The bits of `State.dependencies`, which engine/sqlite_appendix.c finds in a statement's bytecode.
@@ -69,12 +68,10 @@ class State(ctypes.Structure):
 
 
 @functools.cache
-def load() -> ctypes.CDLL | None:
-    """Return the engine, or None if this process has a distribution's libdqlite, or an earlier version's engine."""
-    path = library_file.path()
-    engine = None if path == library_file.SONAME else engine_sqlite.load(path)
-    if engine is None or not hasattr(engine, "dbaccessor_register_overlay_v2"):
-        return None
+def _load() -> ctypes.CDLL:
+    """Return the engine, with the overlay's file system registered."""
+    engine = engine_sqlite.load()
+    assert engine is not None
     engine.dbaccessor_register_overlay_v2()
     return engine
 
@@ -83,11 +80,9 @@ class EngineOverlay(EngineSqlite):
     """A connection that reads the database in `path`, and whose changes never leave its memory."""
 
     def __init__(self, path: Path, guard: Guard) -> None:
-        engine = load()
-        assert engine is not None
         self.state = State()
         self._state_pointer = ctypes.byref(self.state)
-        super().__init__(engine, f"{path.as_uri()}?vfs=dbaccessor-overlay", busy_seconds=0, guard=guard)
+        super().__init__(_load(), f"{path.as_uri()}?vfs=dbaccessor-overlay", busy_seconds=0, guard=guard)
 
     def note_begin(self) -> None:
         """Reset `state`. Call this after BEGIN, and after a query that has loaded the current schema."""

@@ -15,7 +15,6 @@ from dbaccessor.client.local_reads import attachment, shared_state
 from dbaccessor.client.local_reads.connection_pool import PooledConnection
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.client.local_reads.replica_client import APPLIER_SECONDS, ReplicaClient
-from dbaccessor.client.local_transactions import engine_overlay
 from dbaccessor.client.local_transactions.leader_requests import Grant
 from dbaccessor.client.local_transactions.overlay import Overlay
 from dbaccessor.client.sync.connection import SyncConnection, run_blocking
@@ -60,10 +59,8 @@ class Overlays:
 
     def find_replica(self, route: SessionRoute, *, is_patient: bool) -> ReplicaClient:
         """Return the client of the replica. Call this before taking the write lock, because it may wait."""
-        if engine_overlay.load() is None or route.database == CONTROLLER:
-            raise sqlite3.NotSupportedError(
-                "with this libdqlite, transactions on this database can only run on the leader"
-            )
+        if route.database == CONTROLLER:
+            raise sqlite3.NotSupportedError("transactions on this database can only run on the leader")
         if time.monotonic() < self._paused_until:
             raise NotYet("the leader and the replica recently disagreed")
         self.reader.wait_for_first_attempt(route.limits.wait_seconds / 2)
@@ -86,7 +83,7 @@ class Overlays:
 
     def is_worth_waiting(self, route: SessionRoute) -> bool:
         """Return whether a patient transaction may get the replica."""
-        if engine_overlay.load() is None or route.database == CONTROLLER or time.monotonic() < self._paused_until:
+        if route.database == CONTROLLER or time.monotonic() < self._paused_until:
             return False
         state = self.reader.state
         return not state.lasting or _is_outdated(state, route, route.wait_deadline())

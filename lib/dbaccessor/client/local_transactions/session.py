@@ -35,12 +35,11 @@ class ReplicaSession(LocalSession):
         statement: Statement,
         values: tuple[Value, ...],
         definitions: Definitions,
-        leader_sql: str,
         substitute: Statement | None = None,
     ) -> Result | str:
         transaction = self.transaction
         if not transaction.is_open or statement.verb not in LOCAL_VERBS:
-            return super().run_here(statement, values, definitions, leader_sql, substitute)
+            return super().run_here(statement, values, definitions, substitute)
         transaction.check_alive()
         if transaction.replayable is None and transaction.is_deferred:
             return "a deferred transaction reads from the leader until its first write"

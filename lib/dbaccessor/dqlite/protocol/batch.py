@@ -20,7 +20,6 @@ def _encode(sql: str) -> bytes:
     return wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql)))
 
 
-_BEGIN: Final = _encode(pipeline.LOCK_SQL)
 _COMMIT: Final = _encode("COMMIT")
 _ROLLBACK: Final = _encode("ROLLBACK")
 
@@ -34,24 +33,13 @@ async def commit(
     committed, Indefinite if the batch may have been committed.
 
     BEGIN and `write` are one request. The node stops a request at its first error, so `write` never runs without a
-    transaction. libdqlite 1.18.1 refuses parameters in such a request, so with that version BEGIN is sent separately.
+    transaction.
     """
     query = await connection.vet_batch(write, query, argument, deadline_seconds)
+    begin_and_write = wire.Request(RequestType.EXEC_SQL, (0, f"{pipeline.LOCK_SQL}; {write}"), (argument,))
     query_request = wire.Request(RequestType.QUERY_SQL, (0, query), (argument,))
     async with connection.conversation(deadline_seconds, changes=True):
-        if not connection.needs_separate_begin:
-            begin_and_write = wire.Request(RequestType.EXEC_SQL, (0, f"{pipeline.LOCK_SQL}; {write}"), (argument,))
-            try:
-                return await _write_query_and_commit(connection, begin_and_write, query_request)
-            except errors.Refused as error:
-                if error.code != errors.RANGE or not connection.usable:
-                    raise
-        connection.send(_BEGIN)
-        connection.expect(await connection.receive(), wire.Result, changes=False)
-        write_request = wire.Request(RequestType.EXEC_SQL, (0, write), (argument,))
-        results = await _write_query_and_commit(connection, write_request, query_request)
-        connection.needs_separate_begin = True
-        return results
+        return await _write_query_and_commit(connection, begin_and_write, query_request)
 
 
 async def _write_query_and_commit(
@@ -91,7 +79,7 @@ async def _read_commit(connection: BaseConnection) -> None:
     response = await connection.receive()
     if isinstance(response, wire.Failure):
         if response.code == errors.ERROR:
-            # COMMIT found no transaction. If BEGIN was sent separately, the write may have run in autocommit mode.
+            # COMMIT found no transaction. The write has succeeded, so its outcome is unknown.
             connection.close()
             raise errors.Indefinite(f"the batch may have been committed: {response.message}", code=response.code)
         await _roll_back(connection, response)

@@ -34,16 +34,14 @@ def is_worthwhile(size_bytes: int) -> bool:
 
 @functools.cache
 def _load() -> Callable[[bytes, int], Part | None] | None:
-    if (path := library_file.path()) == library_file.SONAME:
-        return None
     try:
         import ctypes
 
         msgspec = importlib.import_module("msgspec")  # It is optional here.
         size_t = ctypes.c_size_t
         prototype = ctypes.PYFUNCTYPE(size_t, ctypes.c_char_p, size_t, size_t, ctypes.c_void_p, size_t)
-        convert = prototype(("dbaccessor_convert_rows", ctypes.PyDLL(path)))
-    except (ImportError, OSError, AttributeError) as error:  # A distribution's libdqlite lacks the function.
+        convert = prototype(("dbaccessor_convert_rows", ctypes.PyDLL(library_file.path())))
+    except (ImportError, OSError, AttributeError) as error:  # A client-only installation has no engine.
         interruptions.reraise_if_from_signal(error)
         return None
     # This type has no Struct, so threads may share the decoder (`dbaccessor.support.decoding`).

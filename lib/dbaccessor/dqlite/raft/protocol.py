@@ -39,7 +39,7 @@ LogEnd = tuple[int, int]
 class UnknownMessage(ConnectionError):
     """The bytes are not a recognized raft message. They may come from a later version of libdqlite.
 
-    The connection must be closed, because the guards could not locate later messages, such as a second vote request.
+    The connection must be closed, because the proxy could not locate later messages.
     """
 
 
@@ -73,8 +73,7 @@ def _read_message(kind: int, header: memoryview) -> Message:
     # An AppendEntries header has five words, and two for each entry. Also accept the unused word that libdqlite adds.
     if kind == APPEND_ENTRIES and len(words) >= 5 and len(words) - 5 - 2 * words[4] in (0, 1):
         return Message(kind, words, sum(word >> 32 for word in words[6 : 5 + 2 * words[4] : 2]))
-    # Versions 1.18.1 and 1.18.4 add such a word to an InstallSnapshot too.
-    if kind == INSTALL_SNAPSHOT and len(words) >= 6 and len(header) - 6 * 8 - words[4] in (0, 8):
+    if kind == INSTALL_SNAPSHOT and len(words) >= 6 and len(header) == 6 * 8 + words[4]:
         return Message(kind, words, int.from_bytes(header[5 * 8 + words[4] :][:8], "little"))
     raise UnknownMessage(f"a message of type {kind} has a header of {len(header)} bytes")
 
@@ -82,7 +81,7 @@ def _read_message(kind: int, header: memoryview) -> Message:
 class Messages:
     """Splits the bytes that one node sends on a connection into messages.
 
-    A connection has one such parser, and all its guards work on the resulting pieces. `rest` is how many payload bytes
+    A connection has one such parser, and all its readers work on the resulting pieces. `rest` is how many payload bytes
     of the last message are still missing.
     """
 
@@ -156,7 +155,6 @@ class Traffic:
 
     - `heard` gets the term of each AppendEntries, its result or InstallSnapshot, and whether the sender is the leader.
     - `followed` gets the term and the sender's last stored index, whenever it accepts entries or a heartbeat.
-    - `asked` gets each term in which the sender asks for the receiver's vote.
     - `on_message` gets every message.
     """
 
@@ -164,13 +162,11 @@ class Traffic:
         self,
         heard: Callable[[int, bool], None],
         followed: Callable[[int, int], None] = lambda _term, _index: None,
-        asked: Callable[[int], None] = lambda _: None,
         on_message: Callable[[Message], None] = lambda _: None,
     ) -> None:
         self._on_message = on_message
         self._on_term = heard
         self._on_accepted = followed
-        self._on_vote_request = asked
         self._messages = Messages()
         self.too_large = False  # Whether a message was too large for the receiver.
         # The last entry in the newest message with entries, and the last entry in the message before that.
@@ -209,5 +205,3 @@ class Traffic:
             self._on_term(term, False)
             if not index:
                 self._on_accepted(term, message.words[2])
-        elif message.kind == REQUEST_VOTE:
-            self._on_vote_request(term)

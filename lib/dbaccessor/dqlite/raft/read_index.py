@@ -14,9 +14,8 @@ from typing import Final, NamedTuple
 from dbaccessor.dqlite.raft.file_format import CHANGE
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message
 
-# A cluster normally has three voters and three stand-bys. Followers beyond this number are omitted, which is safe.
-_MAX_FOLLOWERS: Final = 8
-ANSWER: Final = struct.Struct(f"<{4 + _MAX_FOLLOWERS}Q")
+# The response ends with eight unused words, which 0.10.0 expects.
+ANSWER: Final = struct.Struct("<4Q64x")
 
 
 class ReadIndex(NamedTuple):
@@ -24,27 +23,21 @@ class ReadIndex(NamedTuple):
 
     - `term`: that term. It is 0 if the node has not been leader, or if the proxy has seen a later term.
     - `needed`: the node has committed nothing beyond this index.
-    - `commit`: the node's commit index, or else the last one that it has sent.
+    - `commit`: the node's commit index. The node has applied these entries, so a replica may advance as far.
     - `changed`: no entry after this index changes the members. It is at most `needed`.
-    - `followers`: the Dqlite ids of the followers that have acknowledged exactly `needed`, in messages that the node
-      has read. Only a leader on a distribution's libdqlite reports any.
     """
 
     term: int = 0
     needed: int = 0
     commit: int = 0
     changed: int = 0
-    followers: tuple[int, ...] = ()
 
     def encode(self) -> bytes:
-        followers = self.followers[:_MAX_FOLLOWERS]
-        padding = (0,) * (_MAX_FOLLOWERS - len(followers))
-        return ANSWER.pack(self.term, self.needed, self.commit, self.changed, *followers, *padding)
+        return ANSWER.pack(*self)
 
     @classmethod
     def decode(cls, data: bytes) -> ReadIndex:
-        term, needed, commit, changed, *followers = ANSWER.unpack(data)
-        return cls(term, needed, commit, changed, tuple(follower for follower in followers if follower != 0))
+        return cls(*ANSWER.unpack(data))
 
 
 class AppendEntries(NamedTuple):
@@ -109,8 +102,7 @@ class Indexes:
                 self._changed = index
         self._sent = max(self._sent, append.last_index)
 
-    def record_received(self, sender: int, message: Message, is_delivered: Callable[[], bool]) -> None:
-        """Call this before forwarding the message. `is_delivered` returns whether the node has read it by now."""
+    def record_received(self, message: Message) -> None:
         if message.kind == APPEND_ENTRIES:
             append = AppendEntries.of(message)
             self.committed = max(self.committed, (append.term, append.commit_index))
@@ -119,9 +111,6 @@ class Indexes:
         """Return the read index, or an empty one if the node has not been leader in `newest_term`, the latest seen."""
         if newest_term > self._term:
             return ReadIndex()
-        return self._report_in_term()
-
-    def _report_in_term(self) -> ReadIndex:
         # Ask the node, because its commit index also counts what the leader itself has stored. No message shows that.
         commit = self._read_commit()
         if commit is None:

@@ -61,9 +61,6 @@ def _compressed(parts: Iterator[bytes], total: int) -> Iterator[bytes]:
     library = native.load()
     ffi = library.ffi
     c = library.c
-    if not library.has("LZ4F_compressBegin"):
-        yield from parts  # A libdqlite without LZ4 cannot read a frame.
-        return
     preferences = ffi.new("LZ4F_preferences *", {"checksum": 1, "content_size": total})
     out = ffi.new("char[]", c.LZ4F_compressBound(_PART_BYTES, preferences))
     context = ffi.new("LZ4F_cctx **")
@@ -149,7 +146,7 @@ def decompressed(path: Path) -> Iterator[bytes]:
     c = library.c
     with path.open("rb", buffering=0) as file:
         part = file.read(_PART_BYTES)
-        if part[:4] != _MAGIC or not library.has("LZ4F_decompress"):
+        if part[:4] != _MAGIC:
             yield part
             yield from iter(lambda: file.read(_PART_BYTES), b"")
             return

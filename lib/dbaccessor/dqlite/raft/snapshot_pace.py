@@ -16,8 +16,7 @@ These settings are derived from the files, so they react too late for a burst or
 therefore also limits the log itself, to 64 MiB plus half of the state, regardless of the counts.
 
 The engine replays entries cheaply, so it waits for 64 of them per MiB of state. Even single-page entries then reach the
-byte threshold first. Any other libdqlite waits for 8. The limit of 6,144 applies to both, because a data directory may
-be opened by either, or by an earlier release that expects fewer than 8,192 entries after the snapshot.
+byte threshold first. With jitter, the limit of 6,144 leaves fewer than 8,192 entries after the snapshot.
 
 Each node adds random jitter to both intervals, so that the members do not all write a snapshot at the same time. The
 log reaches back to the previous snapshot, which `salvage` needs if the newest one is damaged. A follower that is
@@ -36,6 +35,8 @@ from dbaccessor.dqlite.raft.file_format import Listing
 # The library's defaults.
 MIN_ENTRIES: Final = 1024
 MAX_KEPT_ENTRIES: Final = 8192
+
+_ENTRIES_PER_MIB: Final = 64
 MIN_BYTES: Final = 32 << 20
 MIN_KEPT_BYTES: Final = 128 << 20
 _SMALL_BYTES: Final = 8 << 20
@@ -72,10 +73,9 @@ def measure(directory: Path) -> Sizes:
     return Sizes(index, snapshot_file.state_bytes(directory / name) if name else 0, segments, writing_index)
 
 
-def choose(sizes: Sizes, spread: float, *, pinned: bool = False) -> Pace:
+def choose(sizes: Sizes, spread: float) -> Pace:
     """Return the settings for a node with these files. `spread` is the node's random number, from 0 to 1."""
-    entries_per_mib = 64 if pinned else 8
-    entries = min(max(MIN_ENTRIES, (sizes.state_bytes >> 20) * entries_per_mib), MAX_KEPT_ENTRIES * 3 // 4)
+    entries = min(max(MIN_ENTRIES, (sizes.state_bytes >> 20) * _ENTRIES_PER_MIB), MAX_KEPT_ENTRIES * 3 // 4)
     threshold = int(entries * (1 + spread / 4))
     recent = [segment for segment in sizes.segments if segment[0] > sizes.snapshot_index]
     due_bytes = min(max(MIN_BYTES, sizes.state_bytes // 4), _small_interval_bytes(sizes))

@@ -24,36 +24,25 @@ _LOCK_FILE = "dqlite-lock"
 _PROBE_BYTES = 4096
 # A node needs eight descriptors to start, and some more for each member.
 _DESCRIPTORS = 32
-# The messages of failed `dqlite_node_create` calls of a distribution's library. Such a failure can corrupt memory, so
-# this process creates no more nodes afterwards.
-_failures: list[str] = []
 
 
 def create(library: native.Library, dqlite_id: int, name: str, directory: Path) -> Any:
     """Return a new handle, which the caller must destroy.
 
     Auto-recovery is off, because it deletes a corrupt segment, and the node would then vote with a shortened log.
-    Raises NotReady if the library fails: the library has not read the data yet, so the data is not the cause. After
-    such a failure of a distribution's library, every later call raises RuntimeError, because a new process is needed.
+    Raises NotReady if the library fails: the library has not read the data yet, so the data is not the cause.
     """
     if not 0 < dqlite_id <= MAX_ID:
         raise errors.Refused(f"{dqlite_id} is not a valid node id")
-    if _failures:
-        raise RuntimeError(
-            f"a new process is needed to create a node, because libdqlite failed in this one: {_failures[0]}"
-        )
     _check_disk_space(directory)
     _check_descriptors()
     out = library.ffi.new("dqlite_node **")
     code = library.c.dqlite_node_create(dqlite_id, name.encode(), os.fsencode(directory), out)
     handle = out[0]
     try:
-        if code != 0 and not library.pinned:
-            _failures.append(message(library, handle))
         check(library, handle, f"creating {name} in {directory}", code, passes=True)
-        if library.has("dqlite_node_set_auto_recovery"):
-            code = library.c.dqlite_node_set_auto_recovery(handle, False)
-            check(library, handle, f"disabling auto-recovery for {name}", code)
+        code = library.c.dqlite_node_set_auto_recovery(handle, False)
+        check(library, handle, f"disabling auto-recovery for {name}", code)
     except BaseException:
         library.c.dqlite_node_destroy(handle)
         raise
@@ -61,7 +50,7 @@ def create(library: native.Library, dqlite_id: int, name: str, directory: Path) 
 
 
 def _check_disk_space(directory: Path) -> None:
-    """Raise NotReady if no file can be created in `directory`. The library would fail too, and may corrupt memory."""
+    """Raise NotReady if no file can be created in `directory`. The library would fail too."""
     try:
         with tempfile.TemporaryFile(dir=directory) as file:
             os.posix_fallocate(file.fileno(), 0, _PROBE_BYTES)

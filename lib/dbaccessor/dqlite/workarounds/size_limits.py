@@ -1,6 +1,6 @@
 """The limits on the size of a transaction, a database and a value, and on the memory of statements.
 
-`dbaccessor.dqlite.node_guards` applies them. A distribution's libdqlite has no limit on memory.
+`dbaccessor.dqlite.engine_guards` applies them.
 
 Versions: seen with 1.18.7; the limit of a database was read in its source
 Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py and tests/functional/dbaccessor/dbapi/test_bounds.py
@@ -13,8 +13,7 @@ from typing import Final
 
 from dbaccessor import timing
 
-# An unpatched libdqlite must receive an entry within an election timeout of 15 latencies. In that time, a link of
-# 1 Gbit/s carries a little less than this.
+# A link of 1 Gbit/s carries a little less than this within an election timeout of 15 latencies.
 COMMIT_BYTES_PER_LATENCY_MS: Final = 2 << 20
 MAX_COMMIT_BYTES: Final = 480 << 20
 # libdqlite stores an entry with one system call, and Linux writes less than 2 GiB in one.
@@ -23,8 +22,7 @@ MAX_LONE_COMMIT_BYTES: Final = 2 << 30
 COMMIT_FUNCTION: Final = "ha_controller_commit_limit"
 
 PAGE_BYTES: Final = 4096
-# SQLite skips the page at 1 GiB. An unpatched libdqlite, and the engine up to 0.5.0, compute that offset in 32 bits,
-# and so lose a page at 5 GiB. A larger database can still be restored and read.
+# A larger database can still be restored and read.
 MAX_DATABASE_BYTES = 5 << 30
 # For a connection that never commits, but needs new pages even in a full database.
 UNLIMITED_PRAGMA: Final = "PRAGMA max_page_count = 1073741823"

@@ -4,7 +4,7 @@ On startup, and when a follower installs a snapshot, libdqlite would run `PRAGMA
 treats any reported problem as corruption, even a time-dependent CHECK constraint that no longer holds. No member could
 then restart.
 
-Versions: from 1.18.4 on. 1.18.1 checks no pages
+Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/dqlite/test_snapshot_check.py
 Remove when: the library's check ignores constraints, generated columns and virtual tables
 """

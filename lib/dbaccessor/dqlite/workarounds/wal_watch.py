@@ -11,7 +11,7 @@ voter that can take over. In that case the node is restarted instead, but only o
 A handover requires the other voters to form a majority on their own. A node that would fail to start again, for example
 because its certificate has expired, is never restarted.
 
-Versions: seen with 1.18.7; before 1.18.2, the length of the log cannot be read
+Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/member/test_long_log.py
 Remove when: the library completes a checkpoint although reads overlap
 """
@@ -23,7 +23,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from dbaccessor import errors
-from dbaccessor.dqlite.node_guards import NodeGuards
+from dbaccessor.dqlite.engine_guards import EngineGuards
 from dbaccessor.dqlite.workarounds import reader_gate
 from dbaccessor.support import ticks
 
@@ -54,7 +54,7 @@ class WalWatch:
 
     def __init__(
         self,
-        guards: NodeGuards,
+        guards: EngineGuards,
         leads: Callable[[], bool | None],
         hand_over: Callable[[], Awaitable[str | None]],
         restart: Callable[[], Awaitable[None]],

@@ -8,9 +8,6 @@ this module waits until it is allowed:
    applied that entry. The statement takes no lock and changes no page.
 2. The change is sent to the node. It counts as in progress until the node responds, because a request can wait in the
    socket indefinitely.
-
-A distribution's libdqlite does not check the term. `dbaccessor.unpatched.raft_guards` keeps both steps within
-one term there.
 """
 
 from __future__ import annotations
@@ -44,7 +41,7 @@ class ChangeGate:
         self._answer: asyncio.Task[wire.Empty] | None = None
 
     def is_changing(self) -> bool:
-        """Return whether a change is in progress. Any thread may call this."""
+        """Return whether a change is in progress."""
         return self._proving or (self._answer is not None and not self._answer.done())
 
     async def members(self) -> tuple[Member, ...]:
@@ -91,5 +88,5 @@ class ChangeGate:
             try:
                 await connection.open_database(CONTROLLER)
                 await connection.still_leads()
-            except (errors.NotReady, errors.Refused) as error:  # 1.18.1 reports a failed barrier as a refusal.
+            except (errors.NotReady, errors.Refused) as error:
                 raise errors.NotReady(f"the leader has not yet committed an entry in its term: {error}") from error

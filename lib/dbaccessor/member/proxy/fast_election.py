@@ -19,7 +19,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import LocalNode, MemberFact
 from dbaccessor.dqlite.raft import requests
 from dbaccessor.dqlite.raft.disk_log import LastEntry
@@ -41,16 +40,6 @@ _LONG_SLEEP_STEPS = 4
 _TERMS_TO_SKIP = 10
 # `stay_connected` polls the other voters this often. A proxy closes a connection after 15 seconds without a request.
 _KEEPALIVE_SECONDS = 2.0
-
-
-def create_if_supported(dialer: Dialer, library: native.Library) -> FastElection | None:
-    """Return a `FastElection`, or None for an untested libdqlite, which may not understand our raft messages."""
-    if library.proven:
-        return FastElection(dialer)
-    log.warning(
-        "libdqlite %s is untested: a killed leader is only replaced after raft's election timeout", library.version
-    )
-    return None
 
 
 def log_end(terms: Terms) -> LastEntry | None:

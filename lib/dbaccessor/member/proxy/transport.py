@@ -10,8 +10,6 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dbaccessor import timing
-from dbaccessor.dqlite import native
-from dbaccessor.dqlite.raft import guards
 from dbaccessor.dqlite.raft.protocol import Message, UnknownMessage
 from dbaccessor.member.proxy import fast_election
 from dbaccessor.member.proxy.proxy import Proxy
@@ -37,11 +35,10 @@ def create(
     on_refused: Callable[[str], None] = lambda _: None,
     terms: Callable[[], Terms | None] = lambda: None,
     data_dir: Path = Path(),
-    raft_guards: guards.Guards = guards.NONE,
 ) -> Transport:
     """Return a transport whose proxy has not started yet. `Proxy` and `Dialer` describe the arguments."""
     dialer = Dialer(Caller(), AddressBook(), timing.for_latency(), on_answer, process=secrets.token_hex(8))
-    election = fast_election.create_if_supported(dialer, native.load())
+    election = fast_election.FastElection(dialer)
     proxy = Proxy(
         on_request,
         on_hello,
@@ -49,7 +46,6 @@ def create(
         data_dir=data_dir,
         on_refused=on_refused,
         fast_election=election,
-        raft_guards=raft_guards,
     )
     proxy.admitted.dialer = dialer
     traffic = _RaftTraffic(terms)
@@ -59,12 +55,9 @@ def create(
         watch=traffic.new_recorder,
         stored=traffic.stored_by,
         on_unparsed=traffic.record_unparsed,
-        raft_guards=raft_guards,
     )
-    proxy.thread.background.append(lambda: raft_guards.watch(traffic.newest_vote_request, lambda: dialer.timing))
-    if election is not None:
-        proxy.thread.background.append(lambda: election.watch(terms))
-        proxy.thread.background.append(lambda: election.stay_connected(terms))
+    proxy.thread.background.append(lambda: election.watch(terms))
+    proxy.thread.background.append(lambda: election.stay_connected(terms))
     return Transport(dialer, proxy, raft_dialer)
 
 
@@ -91,11 +84,6 @@ class _RaftTraffic:
     def record_unparsed(self, error: UnknownMessage) -> None:
         if (terms := self.terms()) is not None:
             terms.record_unparsed(error)
-
-    def newest_vote_request(self) -> tuple[int, int] | None:
-        """Return the node's Dqlite id and the newest term in which it was asked for its vote, or None."""
-        terms = self.terms()
-        return (terms.dqlite_id, terms.asked_in) if terms is not None and terms.asked_in else None
 
 
 def _record_sent(terms: Terms | None, message: Message) -> None:

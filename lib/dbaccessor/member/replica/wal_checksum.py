@@ -1,14 +1,13 @@
 """Computes the checksum of SQLite's write-ahead log, in its little-endian form.
 
 Every member computes it for every changed page. Doing that in Python holds the GIL long enough to delay the member's
-proxy, so the engine has a C function for it. The Python version is used with a distribution's libdqlite.
+proxy, so the engine has a C function for it.
 """
 
 from __future__ import annotations
 
 import ctypes
 import functools
-import struct
 from collections.abc import Callable
 from ctypes import c_char_p, c_size_t, c_uint32, c_uint64
 from typing import Final
@@ -23,22 +22,12 @@ _WORD_MASK: Final = 0xFFFFFFFF
 
 def extend(checksum: Checksum, data: bytes | memoryview) -> Checksum:
     """Return the checksum after `data` has been added to it. The length of `data` must be a multiple of 8."""
-    first, second = checksum
-    c_function = _load_c_function()
-    if c_function is not None:
-        packed_sums = c_function(bytes(data), len(data), first, second)
-        return packed_sums >> 32, packed_sums & _WORD_MASK
-    for even_word, odd_word in struct.iter_unpack("<II", data):
-        first = (first + even_word + second) & _WORD_MASK
-        second = (second + odd_word + first) & _WORD_MASK
-    return first, second
+    packed_sums = _load_c_function()(bytes(data), len(data), *checksum)
+    return packed_sums >> 32, packed_sums & _WORD_MASK
 
 
 @functools.cache
-def _load_c_function() -> Callable[[bytes, int, int, int], int] | None:
-    """Return the function from engine/src/wal_checksum.c, or None if the library is not the engine."""
+def _load_c_function() -> Callable[[bytes, int, int, int], int]:
+    """Return the function from engine/src/wal_checksum.c."""
     prototype = ctypes.PYFUNCTYPE(c_uint64, c_char_p, c_size_t, c_uint32, c_uint32)
-    try:
-        return prototype(("dbaccessor_wal_checksum", ctypes.PyDLL(library_file.path())))
-    except (OSError, AttributeError):
-        return None
+    return prototype(("dbaccessor_wal_checksum", ctypes.PyDLL(library_file.path())))

@@ -83,8 +83,7 @@ class WalFile:
         self._expected_header = b""
         index_path = Path(f"{path}-shm")
         with contextlib.ExitStack() as resources:
-            connect = library.chosen()
-            self._sqlite = connect(f"{path.as_uri()}?mode=rw", _CHECKPOINT_WAIT_SECONDS, Guard())
+            self._sqlite = library.connect(f"{path.as_uri()}?mode=rw", _CHECKPOINT_WAIT_SECONDS, Guard())
             resources.callback(self._sqlite.close)
             # With writable_schema, an older SQLite than the leader's skips what it cannot parse in the schema.
             self._sqlite.query("PRAGMA writable_schema = ON")

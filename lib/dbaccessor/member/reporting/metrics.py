@@ -110,8 +110,7 @@ def state_of(status: Status) -> Iterator[Metric]:
         "dqlite_version": status.dqlite_version,
     }
     yield InfoMetricFamily("ha_controller", "This controller's id and versions.", version)
-    is_proven = int(status.dqlite_proven)
-    yield gauge("dqlite_proven", "Whether the functional tests have passed with this library.", is_proven)
+    yield gauge("dqlite_proven", "Always 1, because a member runs only the engine.", 1)
     yield _enum_gauge("state", "1 for the current state of controllerd.", "state", _STATES, status.state)
     waits = {wait.for_: 1.0 for wait in status.waits}
     yield gauge("waiting", "1 for each condition that controllerd is waiting for.", waits, "topic")

@@ -10,11 +10,12 @@ import time
 from dataclasses import dataclass, field
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import library
+from dbaccessor.client.local_reads import attachment, library
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.client.local_transactions.overlays import Overlays
 from dbaccessor.client.sync import background_logs
 from dbaccessor.client.sync.client import Client
+from dbaccessor.dqlite import library_file
 from dbaccessor.standalone import member_client
 from dbaccessor.standalone.messages import ShutdownPolicy
 from dbaccessor.standalone.program import creation, exiting, servers, shutdown_policy
@@ -42,6 +43,10 @@ class Cluster:
         self.supervisor = supervisor
         self.client = Client(connector, lambda: supervisor.trouble if supervisor else "", self._is_being_created)
         directory = settings.directory if settings.local_reads else None
+        if directory is not None and not library.has_engine():
+            directory = None
+            if supervisor is None:  # Otherwise the member fails, with the same remedy.
+                attachment.warn_once(f"the engine {library_file.path()} cannot be loaded. {library_file.remedy()}")
         self.reader = None if directory is None else LocalReader(directory, self.client)
         self.overlays = None if self.reader is None else Overlays(self.reader)
         self._created: set[str] = set()

@@ -13,14 +13,12 @@ import pytest
 from contracts import job_database
 from controller.unit import charm_settings, unix_http
 from message_facts import has_facts
-from plugins import library_version
 from samples import job_files, wheel_files
 
 PAGE = Path(__file__).parents[4] / "docs" / "how-to" / "run-a-job.md"
 RELEASED = Path(__file__).parents[3] / "golden" / "released-docs"
 
 
-@library_version.returning
 def test_the_database_behaves_as_under_the_harness(single):
     single.install("checks", "1", Path(job_database.__file__).read_text())
 

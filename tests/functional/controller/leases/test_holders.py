@@ -14,7 +14,6 @@ import pytest
 
 from clusters.dqlite_nodes import LATENCY_MS, Processes
 from controller.leases import timing as timings
-from plugins import library_version
 from programs.lease_holder import JUMPS, Holders, play
 
 PROMISED = timings.DURATION_SECONDS
@@ -112,9 +111,7 @@ def test_a_holder_that_is_cut_off_stops_before_another_acts(
             f"it acted for {last - cut:.2f} s, its last renewal was seen after {change - cut:.2f} s, another acted"
             f" after {other.at - cut:.2f} s"
         )
-        # 1.18.1 needs BEGIN in a request of its own. If its answer is lost, the write lock is taken for one attempt.
-        locked = TIMING.attempt_seconds if library_version.IS_OLD and not requests else 0.0
-        assert last < other.at <= change + limit + locked
+        assert last < other.at <= change + limit
         # With the answers gone alone one more renewal is committed, the next one, and never a second: that compares
         # with a row which is gone.
         more = 0.0 if requests else TIMING.renew_seconds(seconds)

@@ -22,7 +22,6 @@ from dbaccessor.backup import archive
 from dbaccessor.schema import Patch
 from injection.stepwise import enumerate_steps
 from message_facts import has_facts
-from plugins.library_version import missing_databases_refused
 
 
 @pytest.fixture
@@ -323,7 +322,6 @@ def test_database_missing_from_archive_list_is_usable_after_restore(cluster, tmp
     assert asyncio.run(acts(cluster, [ACTS, LATER])) == [(1, "x"), (2, "x")]
 
 
-@missing_databases_refused
 def test_backup_of_misspelled_database_is_refused_and_creates_none(cluster, tmp_path: Path):
     cluster.form(1)
     for _ in range(2):

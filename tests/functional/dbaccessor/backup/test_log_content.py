@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+import struct
 from contextlib import closing
 from pathlib import Path
 
@@ -16,7 +17,6 @@ from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.raft import disk_log, new_log
 from dbaccessor.dqlite.workarounds import data_copy
-from plugins import library_version
 
 MARK = 0x1234567
 
@@ -41,7 +41,6 @@ def rows(path: Path) -> list[tuple[object, ...]]:
         return database.execute("SELECT count(*), max(n) FROM t").fetchall()
 
 
-@library_version.vacuum
 def test_copied_log_has_every_database_as_of_the_mark(tmp_path: Path):
     """One database grows, one shrinks and one is new. The first two start out in the snapshot."""
     cluster = Processes(tmp_path, 1, guarded=False)  # A member refuses VACUUM, but older ones ran it for any client.
@@ -79,3 +78,15 @@ def test_copied_log_has_every_database_as_of_the_mark(tmp_path: Path):
     assert content.databases["shrinks"].stat().st_size < 100_000
     with pytest.raises(errors.NotReady):
         log_content.write_marked(copied, into, MARK + 1)
+
+
+def test_write_ahead_log_in_a_snapshot_of_libdqlite_1_18_1_is_merged(tmp_path: Path):
+    with closing(sqlite3.connect(seeded(tmp_path / "source"), isolation_level=None)) as database:
+        database.execute("INSERT INTO t (b) VALUES ('only in the log')")
+        pages, log = ((tmp_path / name).read_bytes() for name in ("source", "source-wal"))
+    header = struct.pack("<2Q8s2Q", 1, 1, b"main", len(pages), len(log))
+    (tmp_path / "snapshot").write_bytes(header + pages + log)
+
+    databases = log_content.write_snapshot(tmp_path / "snapshot", tmp_path)
+
+    assert rows(databases["main"]) == [(201, 201)]

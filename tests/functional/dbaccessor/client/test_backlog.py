@@ -13,7 +13,6 @@ from dbaccessor.client.aio import backlog
 from dbaccessor.dqlite.protocol import group
 from injection.lost_requests import MARK
 from injection.lost_requests import lose as lose
-from plugins import library_version
 
 SCHEMA = """
     CREATE TABLE t (x UNIQUE, n DEFAULT 0);
@@ -56,7 +55,7 @@ async def count_marks(db):
     return await db.scalar("SELECT max(mark_number) FROM schema_commit_mark")
 
 
-@pytest.mark.parametrize("end", ["", pytest.param(" RETURNING x", marks=library_version.returning)])
+@pytest.mark.parametrize("end", ["", " RETURNING x"])
 def test_a_burst_takes_few_commits(play, end):
     names = [f"guest {n}" for n in range(200)]
 
@@ -92,7 +91,6 @@ def outcome_in_sqlite(plain, sql, value):
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-@library_version.returning
 def test_each_call_has_the_outcome_that_it_would_have_alone(play, seed):
     chance = random.Random(seed)
     script = [(chance.choice(WRITES), chance.randrange(25)) for _ in range(backlog.MAX_WRITES)]

@@ -11,7 +11,6 @@ from clusters.dqlite_nodes import InProcess, Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
 from dbaccessor.client.aio.database import Database, Transaction
-from plugins import library_version
 
 ROWS = Batch(
     write="INSERT INTO t (k, v, n) SELECT value->>0, value->>1, 1 FROM json_each(?) WHERE true"
@@ -108,7 +107,6 @@ def test_batches_wait_for_an_open_transaction_and_stay_atomic(nodes: InProcess):
     asyncio.run(play())
 
 
-@library_version.begin_with_parameters
 def test_batch_that_times_out_waiting_releases_the_lock(three: Processes):
     async def play() -> None:
         three.ids = {0: three.ids[0]}

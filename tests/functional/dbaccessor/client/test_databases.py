@@ -17,7 +17,6 @@ from dbaccessor.client.aio import shrinking
 from dbaccessor.client.aio.database import Database, Transaction, allow_unlisted
 from dbaccessor.schema import Patch
 from dbaccessor.standalone.program import creation
-from plugins import library_version
 
 
 @pytest.fixture
@@ -300,7 +299,6 @@ def test_an_interrupted_creation_is_completed_or_deleted_whole(cluster: Cluster,
     on_one(cluster, play)
 
 
-@library_version.patched
 def test_deleting_a_database_frees_its_pages(cluster: Cluster):
     async def play(accessor: DbAccessor) -> None:
         await accessor.create_database("m")

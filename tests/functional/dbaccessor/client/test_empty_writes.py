@@ -11,9 +11,6 @@ from dbaccessor.client.core.leader_check import LeaderCheck
 from dbaccessor.sql import marks
 from injection.lost_requests import MARK
 from injection.lost_requests import lose as lose
-from plugins import library_version
-
-pytestmark = library_version.patched
 
 POLL = "UPDATE job SET state = 'running' WHERE state = 'due'"
 # Each has its row count and its rows.

@@ -11,7 +11,6 @@ import pytest
 
 from clusters.embedded_members import Members
 from dbaccessor import dbapi
-from plugins import library_version
 
 FAULTS = int(os.environ.get("HA_CONTROLLER_FAULTS", "6"))
 COUNT = "UPDATE counter SET n = n + 1 WHERE writer = ?"
@@ -41,7 +40,6 @@ WAYS = (count, count, count, count, log, transfer, transfer)
 
 @pytest.mark.long
 @pytest.mark.timeout(120 + 60 * FAULTS)
-@library_version.begin_with_parameters
 @pytest.mark.parametrize("old", [(), (0, 1)], ids=["new", "beside the last release"])
 def test_no_transaction_is_applied_twice_or_lost(tmp_path, request, caplog, old):
     caplog.set_level(logging.DEBUG, "dbaccessor.client.core")

@@ -14,7 +14,6 @@ from dbaccessor.sql import marks
 from injection.lost_requests import MARK
 from injection.lost_requests import lose as lose
 from message_facts import with_facts
-from plugins import library_version
 
 ADD = "UPDATE counter SET n = n + 1"
 COUNT = "SELECT n FROM counter"
@@ -84,7 +83,6 @@ def test_an_autocommit_statement_commits_once_with_its_counts(other, lose, monke
     assert other.execute("SELECT count(*) FROM t").fetchone() == (3,)
 
 
-@library_version.begin_with_parameters
 @pytest.mark.parametrize("is_pruned", [False, True])
 def test_request_that_arrives_after_its_mark_was_resolved_never_commits(other, lose, monkeypatch, is_pruned):
     monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)

@@ -16,7 +16,6 @@ from clusters import replica_writer
 from clusters.embedded_members import Members
 from dbaccessor import dbapi
 from injection.interrupter import Anything, Exit, Interrupter
-from plugins import library_version
 
 pytestmark = [
     # An exception can come between making a socket or a coroutine, and its first use.
@@ -421,7 +420,7 @@ def reach(story, point, kind):
         WriteInTransaction,
         Commit,
         Block,
-        pytest.param(SharedCommit, marks=library_version.waits_for_lock),
+        SharedCommit,
     ],
 )
 def test_an_exception_at_a_sample_of_points(interrupt, story):
@@ -433,7 +432,7 @@ def test_an_exception_at_a_sample_of_points(interrupt, story):
     [
         (WriteInTransaction, "client/sync/stream.py"),
         (Block, "dbapi/block.py"),
-        pytest.param(SharedCommit, "dqlite/protocol/wire_connection.py", marks=library_version.waits_for_lock),
+        (SharedCommit, "dqlite/protocol/wire_connection.py"),
     ],
 )
 def test_an_exception_at_the_last_points_of_a_file(interrupt, story, file):
@@ -464,12 +463,10 @@ def on_replica(points):
     return [point for point in points if any(place in point.file for place in places)]
 
 
-@library_version.patched
 def test_an_exception_at_a_sample_of_points_on_the_replica(interrupt):
     interrupt(BlockThatMoves, lambda points: random.Random(SEED).sample(on_replica(points), SAMPLE))
 
 
-@library_version.patched
 @pytest.mark.long
 @pytest.mark.parametrize("story", [BlockOnReplica, BlockWithFunction, WriteOnReplica, MoveAfterWrite])
 def test_an_exception_at_each_point_on_the_replica(interrupt, story):

@@ -24,9 +24,6 @@ from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.network import local_writers
 from injection.lost_requests import MARK
 from injection.lost_requests import lose as lose
-from plugins import library_version
-
-pytestmark = library_version.patched
 
 ADD = "UPDATE counter SET n = n + 1"
 ENDLESS = "UPDATE counter SET n = (WITH RECURSIVE r(x) AS (VALUES (1) UNION ALL SELECT x FROM r) SELECT max(x) FROM r)"

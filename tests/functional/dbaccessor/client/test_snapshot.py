@@ -18,7 +18,6 @@ from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.workarounds import reader_gate
 from injection.lost_requests import MARK
 from injection.lost_requests import lose as lose
-from plugins import library_version
 
 SCHEMA = "CREATE TABLE counter (n); INSERT INTO counter VALUES (0); CREATE TABLE t (x)"
 ADD = "UPDATE counter SET n = n + 1"
@@ -115,7 +114,6 @@ def test_a_current_snapshot_writes_without_repeating_its_queries(reader, other):
     assert count(other) == 1
 
 
-@library_version.explains_writes
 def test_explaining_a_write_leaves_the_write_lock_free(reader, other):
     reader.execute(f"EXPLAIN {ADD}")
 
@@ -184,7 +182,6 @@ def test_a_transaction_that_is_lost_after_a_refused_commit_is_replayed(connect, 
     assert other.execute("SELECT id FROM node").fetchall() == [(1,), (2,)]
 
 
-@library_version.returning
 def test_a_query_does_not_hide_a_failed_commit_without_autocommit(connect, other, lose):
     db = connect(autocommit=False)
     db.execute(f"{ADD} RETURNING random()")

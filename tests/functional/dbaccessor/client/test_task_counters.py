@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 import dbaccessor
-from plugins import library_version
 
 TABLES = "CREATE TABLE t (id INTEGER PRIMARY KEY); CREATE TABLE seen (n); INSERT INTO seen VALUES (NULL)"
 
@@ -32,7 +31,6 @@ async def together(database, *calls):
     return await asyncio.gather(*tasks)
 
 
-@library_version.returning
 def test_changes_counts_only_within_the_transaction(play):
     async def story(database):
         insert = database.execute("INSERT INTO t VALUES (1), (2), (3)")
@@ -59,7 +57,6 @@ def test_a_pragma_in_a_read_does_not_stay_on_the_connection(play):
     play(story)
 
 
-@library_version.returning
 def test_each_task_finds_only_its_own_rowid(play):
     async def insert_and_look(database, rowid):
         await database.execute("INSERT INTO t VALUES (?)", [rowid])

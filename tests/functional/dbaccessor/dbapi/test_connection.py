@@ -17,7 +17,6 @@ import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.client.aio import pool
 from dbaccessor.dqlite.protocol import large_result
-from plugins import library_version
 
 TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE)"
 INSERT = "INSERT INTO t (name) VALUES (?)"
@@ -209,7 +208,6 @@ def test_executemany_with_autocommit_is_one_transaction(db, other):
     assert names(db) == ["b", "c"]
 
 
-@library_version.begin_with_parameters
 def test_a_write_right_after_another_takes_one_request_and_is_as_atomic(db, other, monkeypatch):
     monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 60)
     other.execute(INSERT, ("a",))
@@ -255,7 +253,6 @@ def test_a_query_ends_at_its_limit(empty):
         db.execute(endless)
 
 
-@library_version.queries_on_threads
 def test_a_query_that_has_used_up_its_time_on_a_live_leader_is_not_repeated(empty):
     endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
     db = dbaccessor.connect(**empty, statement_seconds=1, wait_seconds=3600)
@@ -413,7 +410,6 @@ def _outcome(connection, module, sql, values):
     return rows, cursor.description, cursor.rowcount
 
 
-@library_version.returning
 @settings(max_examples=40, derandomize=True, deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.tuples(st.sampled_from(_STATEMENTS), _VALUES, _VALUES, _VALUES), min_size=5, max_size=25))
 def test_generated_statements_have_the_same_results_as_in_sqlite3(other, steps):

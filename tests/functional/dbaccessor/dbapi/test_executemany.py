@@ -11,7 +11,6 @@ from dbaccessor import dbapi, errors
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.dqlite.protocol.connection import Connection
 from injection.lost_requests import lose as lose
-from plugins import library_version
 
 # The trigger is there because a full-text index changes SQLite's count of rows when it writes.
 SCHEMA = """
@@ -23,8 +22,7 @@ SCHEMA = """
 """
 UPDATE = "UPDATE t SET n = ? WHERE id = ?"
 ROWS = [(n, n) for n in range(1, 601)]
-# An old libdqlite refuses a series, whose rows are then sent one by one.
-MAX_SENDS = 30 + (len(ROWS) if library_version.IS_OLD else 0)
+MAX_SENDS = 30
 ROLL_BACK_AT_ZERO = "CREATE TRIGGER guard AFTER UPDATE ON t WHEN new.n = 0 BEGIN SELECT raise(ROLLBACK, 'zero'); END"
 CHANGED = "SELECT count(*) FROM t WHERE n > 0"
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor.standalone.process import clients
-from plugins import library_version, member_processes
+from plugins import member_processes
 
 ROOT = Path(__file__).parents[4]
 PAGES = ("use-from-python.md", "django.md")
@@ -70,7 +70,6 @@ def finish(process, typed=""):
     return said
 
 
-@library_version.returning
 def test_three_members_start_together_and_stop_quietly_at_exit(start):
     members = [start("visits.py", str(n), f"{NETWORK}{n}") for n in (1, 2, 3)]
 
@@ -80,7 +79,6 @@ def test_three_members_start_together_and_stop_quietly_at_exit(start):
     assert [finish(member, "\n") for member in members[1:]] == ["", ""]
 
 
-@library_version.returning
 @pytest.mark.parametrize(
     "how",
     ["-ksync", pytest.param("--preload", marks=pytest.mark.long), pytest.param("-kgevent", marks=pytest.mark.long)],

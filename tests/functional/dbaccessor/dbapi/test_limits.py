@@ -17,7 +17,6 @@ from clusters.served_members import ready_member
 from dbaccessor import dbapi, errors
 from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.aio.database import Database
-from plugins import library_version
 
 MIB = 1 << 20
 REFUSED = (errors.Refused, dbapi.ProgrammingError, dbapi.OperationalError)
@@ -112,7 +111,6 @@ def test_a_result_has_up_to_500_columns(run):
             run(sql)
 
 
-@library_version.returning
 def test_returning_has_up_to_4000_bytes_of_names(run):
     run(f"CREATE TABLE t ({listed(names(500))})")
 
@@ -123,7 +121,6 @@ def test_returning_has_up_to_4000_bytes_of_names(run):
     assert run("SELECT count(*) FROM t")[1] == [(2,)]
 
 
-@library_version.returning
 def test_a_rowid_has_the_long_name_of_its_column(run):
     run(f"CREATE TABLE t ({'x' * 5000} INTEGER PRIMARY KEY)")
     run("INSERT INTO t VALUES (7)")
@@ -157,7 +154,6 @@ def test_a_batch_may_ask_for_wide_rows(play):
     play(story)
 
 
-@library_version.queries_on_threads
 @pytest.mark.parametrize("client", ["blocking", "async"])
 @pytest.mark.parametrize("verb", ["SELECT", "INSERT INTO t (b) SELECT"])
 def test_an_endless_statement_in_a_transaction_ends_with_its_deadline(play, member, verb, client):

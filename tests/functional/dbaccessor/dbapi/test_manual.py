@@ -19,7 +19,6 @@ from dbaccessor.client.core import marking
 from dbaccessor.sql import marks
 from injection.lost_requests import MARK
 from injection.lost_requests import lose as lose
-from plugins import library_version
 
 DOCS = Path(__file__).parents[4] / "docs"
 RELEASED = "../tests/golden/released-docs"
@@ -114,7 +113,6 @@ def test_the_retry_loop_pays_once_after_commit_in_doubt(empty, lose, tmp_path, m
         assert db.execute("SELECT * FROM account ORDER BY name").fetchall() == [("rent", 30), ("savings", 70)]
 
 
-@library_version.returning
 @pytest.mark.parametrize("folder", ["reference", pytest.param(RELEASED, marks=pytest.mark.long, id="released")])
 def test_the_examples_of_the_reference_run_one_after_the_other(cluster, capsys, folder):
     async def play(accessor):

@@ -10,9 +10,7 @@ import pytest
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.client.sync.connection import SyncConnection
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
-from plugins import library_version
 
 WIDE = [f"{'w' * 200}{n}" for n in range(30)]
 
@@ -95,7 +93,6 @@ def test_a_view_without_a_table_is_never_stale(db, read):
         assert read("SELECT n FROM v") == (n,)
 
 
-@library_version.returning
 def test_a_write_is_compiled_with_the_newest_schema(db, tasks):
     run, database = tasks
     shape(db, "a")
@@ -129,8 +126,7 @@ def test_a_plain_read_refreshes_the_schema_in_its_own_round_trip(db, monkeypatch
 
     db.execute("SELECT a FROM t")
 
-    # The engine needs no request for that.
-    assert [b"FROM t" in data for data in sent if b"sqlite_schema" in data] == ([] if native.load().pinned else [True])
+    assert not [data for data in sent if b"sqlite_schema" in data]
 
 
 def test_each_value_goes_to_the_converter_of_its_own_type(db, empty, monkeypatch):

@@ -16,9 +16,6 @@ from dbaccessor import dbapi
 from dbaccessor.client.local_reads import session
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.dbapi import regexp
-from plugins import library_version
-
-pytestmark = library_version.patched
 
 SCHEMA = """
 CREATE TABLE word (text CHECK (text REGEXP '.'));

@@ -7,7 +7,6 @@ import sqlite3
 import pytest
 
 import dbaccessor
-from plugins import library_version
 
 TABLES = "CREATE TABLE t (id INTEGER PRIMARY KEY, name UNIQUE, n); CREATE TABLE other (a)"
 UPSERT = "INSERT INTO t (name) VALUES (?) ON CONFLICT DO UPDATE SET n = 1"
@@ -30,7 +29,7 @@ def test_like_sqlite3_lastrowid_after_an_upsert_is_that_of_sqlite3(empty, isolat
 
 
 @pytest.mark.parametrize("autocommit", [True, False])
-@pytest.mark.parametrize("upsert", [UPSERT, pytest.param(f"{UPSERT} RETURNING *", marks=library_version.returning)])
+@pytest.mark.parametrize("upsert", [UPSERT, f"{UPSERT} RETURNING *"])
 def test_an_upsert_has_a_lastrowid_only_if_it_inserts(empty, autocommit, upsert):
     with contextlib.closing(dbaccessor.connect(**empty, autocommit=autocommit)) as db:
         db.executescript(TABLES)

@@ -15,19 +15,9 @@ from dbaccessor.client.aio.database import Database
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.workarounds import interrupts, size_limits, wal_watch
-from dbaccessor.unpatched import abandoned_statements, wal_length
-from dbaccessor.unpatched.client_connections import CONNECTIONS
-from plugins.library_version import unpatched
 
 MIB = 1 << 20
 ENDLESS = "WITH RECURSIVE c(i) AS (SELECT count(*) FROM t UNION ALL SELECT i + 1 FROM c) SELECT max(i) FROM c"
-
-
-@pytest.fixture
-def threaded(nodes: InProcess) -> InProcess:
-    if native.load().version_info < (1, 18, 2):
-        pytest.skip("this libdqlite runs statements on the thread of its loop")
-    return nodes
 
 
 @contextlib.asynccontextmanager
@@ -35,23 +25,15 @@ async def client(nodes: InProcess, *, writes: bool = False, database: str = "dat
     """Connect to the leader with a token. A writer creates the table `t`."""
     token = interrupts.new_token()
     streams = await nodes.streams(await nodes.wait_for_leader())
-
-    async def is_closed() -> bool:
-        return token not in abandoned_statements._open
-
-    try:
-        async with Connection(*streams, deadline_seconds=50, token=token) as connection:
-            await connection.prepare(database, writes=writes, deadline_seconds=30)
-            if writes:
-                await connection.execute("CREATE TABLE IF NOT EXISTS t (b)")
-            yield connection
-    finally:
-        await until(is_closed, "the end of the connection")
+    async with Connection(*streams, deadline_seconds=50, token=token) as connection:
+        await connection.prepare(database, writes=writes, deadline_seconds=30)
+        if writes:
+            await connection.execute("CREATE TABLE IF NOT EXISTS t (b)")
+        yield connection
 
 
 def runs_a_statement() -> bool:
-    library = native.load()
-    return any(each.is_running for each in library.guards.clients()) if library.pinned else bool(CONNECTIONS.running())
+    return any(each.is_running for each in native.load().guards.clients())
 
 
 @contextlib.asynccontextmanager
@@ -115,11 +97,10 @@ class Log:
 
 
 @pytest.fixture
-def log(threaded: InProcess, monkeypatch) -> Log:
+def log(nodes: InProcess, monkeypatch) -> Log:
     monkeypatch.setattr(wal_watch, "LONG_FRAMES", 200)
     monkeypatch.setattr(wal_watch, "HUGE_FRAMES", 1200)
-    monkeypatch.setattr(wal_length, "_LIST_SECONDS", 0)
-    threaded.found()
+    nodes.found()
     return Log()
 
 
@@ -135,39 +116,6 @@ def test_slow_query_is_aborted_at_a_huge_log_without_a_handover(nodes: InProcess
             await until(lambda: log.is_emptied(writer), "a checkpoint")
             assert log.reliefs == ["reader"]
             assert (await idle.query("SELECT count(*) FROM t")).scalar()
-
-    asyncio.run(story())
-
-
-@unpatched
-def test_transaction_that_begins_while_the_slow_one_is_aborted_keeps_its_snapshot(threaded: InProcess, monkeypatch):
-    threaded.found()
-    is_intercepted = CONNECTIONS._is_intercepted
-
-    async def story() -> None:
-        loop = asyncio.get_running_loop()
-        async with client(threaded, writes=True) as writer, client(threaded) as reader:
-
-            async def begin_anew() -> None:
-                await reader.execute("COMMIT")
-                await reader.execute("BEGIN")
-                await reader.query("SELECT count(*) FROM t")
-
-            def overtaken(connection) -> bool:
-                monkeypatch.setattr(CONNECTIONS, "_is_intercepted", is_intercepted)
-                asyncio.run_coroutine_threadsafe(begin_anew(), loop).result(30)
-                return True
-
-            await reader.execute("BEGIN")
-            await reader.query("SELECT count(*) FROM t")
-            CONNECTIONS.long_reads(0)
-            (slow,) = CONNECTIONS.long_reads(0)
-            monkeypatch.setattr(CONNECTIONS, "_is_intercepted", overtaken)
-
-            await asyncio.to_thread(CONNECTIONS.end_read, slow.token)
-
-            await writer.execute("INSERT INTO t VALUES (1)")
-            assert (await reader.query("SELECT count(*) FROM t")).scalar() == 0
 
     asyncio.run(story())
 
@@ -238,35 +186,23 @@ def test_many_short_reads_do_not_count_as_one_slow_read(nodes: InProcess, log: L
 
 
 @pytest.mark.parametrize("writes", [False, True])
-def test_slow_statement_is_interrupted_only_after_its_leader_steps_down(threaded: InProcess, writes: bool):
+def test_slow_statement_is_interrupted_only_after_its_leader_steps_down(nodes: InProcess, writes: bool):
     async def story() -> None:
-        await threaded.grow(3, latency_ms=30)
-        await threaded.wait_for_equal_logs()
-        leader = await threaded.wait_for_leader()
-        down, stalled = threaded.running - {leader}
-        watches = native.load().guards.watches(lambda: ask(leader, 5 if stalled in threaded.running else 0.05))
-        async with client(threaded, writes=True), client(threaded, writes=writes) as slow:
+        await nodes.grow(3, latency_ms=30)
+        await nodes.wait_for_equal_logs()
+        leader = await nodes.wait_for_leader()
+        down, stalled = nodes.running - {leader}
+        async with client(nodes, writes=True), client(nodes, writes=writes) as slow:
             await slow.execute("BEGIN")
             async with running(slow.execute(f"INSERT INTO t {ENDLESS}") if writes else slow.query(ENDLESS)) as task:
-                for _ in range(10):
-                    assert not await has_ended(watches, task)
+                assert not task.done()
 
-                threaded.stop(down)
-                threaded.stop(stalled)
-                await until(lambda: has_ended(watches, task), "the end of the statement", 15)
-                threaded.start(stalled, latency_ms=30)
+                nodes.stop(down)
+                nodes.stop(stalled)
+                assert (await asyncio.wait({task}, timeout=15))[0], "the statement has not ended"
+                nodes.start(stalled, latency_ms=30)
 
                 assert isinstance(task.exception(), errors.NotReady)
-                await threaded.wait_for_leader()
-
-    async def ask(index: int, seconds: float) -> None:
-        with contextlib.suppress(errors.NotReady, OSError):
-            async with threaded.connect(index, seconds) as connection:
-                await connection.leader()
-
-    async def has_ended(watches, task: asyncio.Task) -> bool:
-        for watch in watches:
-            await watch.poll()
-        return task.done()
+                await nodes.wait_for_leader()
 
     asyncio.run(story())

@@ -9,12 +9,11 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from clusters import dqlite_nodes
-from clusters.dqlite_nodes import InProcess, Processes, until
+from clusters.dqlite_nodes import InProcess, until
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Rows
-from plugins import library_version
 
 
 def on_one_node(nodes: InProcess, play: Callable[[Connection], Awaitable[None]]) -> None:
@@ -184,35 +183,6 @@ def test_second_writer_gets_busy_as_not_ready(nodes: InProcess):
             await other.execute("BEGIN IMMEDIATE")
 
     on_one_node(nodes, play)
-
-
-@library_version.unpatched
-@pytest.mark.parametrize(
-    "statements",
-    [
-        ("INSERT INTO t VALUES(1) RETURNING a", "INSERT INTO t VALUES(2)"),
-        ("CREATE TABLE u(a BOOLEAN)", "INSERT INTO u VALUES('x')", "SELECT a FROM u"),
-    ],
-    ids=["returning", "boolean"],
-)
-def test_unpatched_libdqlite_aborts_on_the_refused_requests(three: Processes, statements: tuple[str, ...]):
-    """Sends the bytes that `Connection` refuses. If this fails, libdqlite was fixed and the check may be relaxed."""
-
-    async def play() -> None:
-        three.ids = {0: three.ids[0]}
-        await three.grow()
-        await three.wait_for_leader()
-        with socket.create_connection(("127.0.0.1", three.ports[0]), timeout=10) as stream:
-            stream.sendall(wire.HELLO)
-            _tell(stream, wire.RequestType.OPEN, ("data", 0, ""))
-            _tell(stream, wire.RequestType.EXEC_SQL, (0, "CREATE TABLE t(a)"))
-            for sql in statements:
-                kind = wire.RequestType.QUERY_SQL if sql.startswith("SELECT") else wire.RequestType.EXEC_SQL
-                _tell(stream, kind, (0, sql))
-        await asyncio.to_thread(three.children[0].wait, 30)
-        assert three.children[0].returncode == -6
-
-    asyncio.run(play())
 
 
 def _tell(stream: socket.socket, kind: wire.RequestType, fields: tuple[int | str, ...]) -> None:

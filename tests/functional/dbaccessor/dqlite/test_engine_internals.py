@@ -11,9 +11,8 @@ import sys
 import threading
 from pathlib import Path
 
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite import library_file, native
 from dbaccessor.dqlite.raft import disk_log
-from plugins import library_version
 
 # Each new id adds a record to the trace. The last call asserts that its node is initialized.
 FAILING = """
@@ -45,14 +44,13 @@ def test_the_checksums_of_the_log_agree_with_zlib(nodes):
     assert log.index > 20
 
 
-@library_version.patched
 def test_the_crash_trace_tells_the_threads_apart(nodes, tmp_path):
     nodes.found()
     asyncio.run(write_random_rows(nodes, 1))
     nodes.stop(0)
 
     with (tmp_path / "trace").open("wb") as file:
-        ctypes.CDLL(native.library_path()).dqlite_print_crash_trace(file.fileno())
+        ctypes.CDLL(library_file.path()).dqlite_print_crash_trace(file.fileno())
 
     records = re.findall(rb"^\t \d+ (\d+) \S+ (\w+)", (tmp_path / "trace").read_bytes(), re.MULTILINE)
     threads = {function: int(thread) for thread, function in records}
@@ -60,9 +58,8 @@ def test_the_crash_trace_tells_the_threads_apart(nodes, tmp_path):
     assert threads[b"handle_exec_sql"] != threading.get_native_id()
 
 
-@library_version.patched
 def test_a_failed_assertion_prints_its_traces_and_aborts_although_stderr_is_not_read():
-    with subprocess.Popen([sys.executable, "-c", FAILING, native.library_path()], stderr=subprocess.PIPE) as child:
+    with subprocess.Popen([sys.executable, "-c", FAILING, library_file.path()], stderr=subprocess.PIPE) as child:
         status = child.wait(30)
         said = child.stderr.read().decode()
 
@@ -73,7 +70,6 @@ def test_a_failed_assertion_prints_its_traces_and_aborts_although_stderr_is_not_
         assert re.match(r".*\(dqlite_fail\+0x.*\n.*libdqlite\.so\.0\(", said)
 
 
-@library_version.patched
 def test_the_loop_parses_a_deep_schema_where_threads_have_small_stacks(nodes):
     """As with musl, whose threads get 128 KiB unless they ask for more."""
     libc = ctypes.CDLL(None)
@@ -97,7 +93,6 @@ def test_the_loop_parses_a_deep_schema_where_threads_have_small_stacks(nodes):
     assert asyncio.run(run("INSERT INTO t VALUES (1)")) == 1
 
 
-@library_version.patched
 def test_a_node_that_cannot_be_created_leaves_nothing_behind(nodes, tmp_path):
     library = native.load()
     nodes.found()  # The first loop of a process opens descriptors that all later ones share.
@@ -112,24 +107,3 @@ def test_a_node_that_cannot_be_created_leaves_nothing_behind(nodes, tmp_path):
     assert len(list(Path("/proc/self/fd").iterdir())) <= descriptors
     nodes.start(0)
     asyncio.run(write_random_rows(nodes, 1))
-
-
-CHOOSING = """
-import pathlib, sys
-import controller.daemon, dbaccessor.dbapi, dbaccessor.standalone.process.member
-from dbaccessor.client.local_reads import library
-from dbaccessor.member import guard_choice
-from dbaccessor.state import sqlite_version
-
-library.chosen()
-guard_choice.choose(pathlib.Path(), bool)
-sqlite_version.check(pathlib.Path())
-print(any(name.startswith("dbaccessor.unpatched") for name in sys.modules))
-"""
-
-
-def test_only_a_distributions_library_imports_its_guards():
-    """import-linter allows only the imports of that package that this program reaches."""
-    said = subprocess.run([sys.executable, "-c", CHOOSING], capture_output=True, text=True, check=True).stdout
-
-    assert said.strip() == str(not native.load().pinned)

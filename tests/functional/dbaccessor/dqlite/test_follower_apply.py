@@ -9,7 +9,6 @@ import pytest
 
 from clusters.dqlite_nodes import until
 from dbaccessor.dqlite import native
-from plugins import library_version
 
 # Nodes elect no other leader while the machine is busy.
 CALM = {"latency_ms": 100}
@@ -32,7 +31,6 @@ async def hand_over(nodes, old, new):
     await until(leads, f"node {new} leading")
 
 
-@library_version.patched
 def test_followers_open_a_connection_only_around_a_checkpoint(nodes):
     async def play():
         await nodes.grow(3, **CALM)

@@ -32,18 +32,16 @@ def test_a_real_node_answers_the_golden_conversation_byte_for_byte(nodes: InProc
             answer = _whole_answer(stream)
             steps.append({"name": name, "request": data.hex(), "answer": [part.hex() for part in answer]})
 
-    library, sqlite = native.load().version, _sqlite_version(nodes.socket_name(0))
+    library = native.load().version
     file = golden_conversation.file(library)
     if os.environ.get("HA_CONTROLLER_WRITE_GOLDEN"):
+        sqlite = _sqlite_version(nodes.socket_name(0))
         stored = {"hello": wire.HELLO.hex(), "library": library, "sqlite": sqlite, "steps": steps}
         file.write_text(json.dumps(stored, indent=1) + "\n")
     if not file.exists():
         pytest.skip(f"there are no golden bytes of {library}")
     golden = json.loads(file.read_text())
-    # The recording is of an unpatched library, so on the engine this shows that our patches keep the wire format.
-    if golden["sqlite"] != sqlite and not native.load().pinned:
-        # A database's first page names the version of SQLite that wrote it, and messages change their words.
-        pytest.skip(f"the golden bytes are of SQLite {golden['sqlite']}, this is {sqlite}")
+    # The recording is of an unpatched library, so this shows that our patches keep the wire format.
     assert _comparable(steps) == _comparable(golden["steps"])
 
 

@@ -7,9 +7,6 @@ import pytest
 
 from clusters.dqlite_nodes import DEADLINE_SECONDS
 from dbaccessor.dqlite.protocol import calls, pipeline, wire
-from plugins import library_version
-
-pytestmark = library_version.patched
 
 MEMBERS = wire.encode(calls.MEMBERS)
 EMPTY = wire.encode(calls.STILL_LEADS)

@@ -9,10 +9,7 @@ from clusters.dqlite_nodes import Processes
 from clusters.wire_link import WireLink
 from dbaccessor.dqlite.raft import new_log
 from dbaccessor.dqlite.workarounds import size_limits
-from plugins import library_version
 from samples import awkward_content
-
-pytestmark = library_version.patched
 
 DUMP = 15
 PAGE_BYTES = 4096

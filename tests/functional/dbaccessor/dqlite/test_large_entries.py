@@ -13,10 +13,7 @@ from clusters import dqlite_nodes
 from clusters.wire_link import WireLink
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.dqlite.raft import disk_log
-from plugins import library_version
 from scenarios import slow_link
-
-pytestmark = library_version.patched
 
 MIB = 1 << 20
 CREATE = "CREATE TABLE t (id INTEGER PRIMARY KEY, content BLOB)"

@@ -13,10 +13,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite import node
 from dbaccessor.dqlite.raft import disk_log, file_format, new_log, protocol, requests
 from dbaccessor.dqlite.raft.entries import LastEntry
-from plugins import library_version
 from samples.raft_messages import message, words
-
-pytestmark = library_version.patched
 
 BARRIER = 2
 

@@ -14,10 +14,9 @@ from dbaccessor.dqlite.protocol.connection import Role
 from dbaccessor.dqlite.raft import disk_log, file_format, new_log
 from dbaccessor.dqlite.raft.file_format import Listing
 from injection.faulty_disk import Fault
-from plugins import library_version
 from system.memory_limit import peak_mib, reset_peak
 
-pytestmark = [pytest.mark.long, library_version.patched]
+pytestmark = pytest.mark.long
 
 DATA_MIB = 150
 

@@ -1,23 +1,18 @@
-"""Write-ahead logs that need more than two wal-index parts, for which an unpatched libdqlite needs wal_guard."""
+"""Write-ahead logs that need more than two wal-index parts."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import signal
-import sqlite3
 import struct
 import time
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from clusters.dqlite_nodes import InProcess, Processes
 from dbaccessor import errors
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
-from plugins.library_version import unpatched, wal_index_in_files
 
 _ROWS = 1500
 # The third part of a wal-index begins here, and a new reader asks for it before the second.
@@ -104,7 +99,6 @@ async def led_on(three: Processes, length: int) -> None:
 
 
 @pytest.mark.long
-@wal_index_in_files
 def test_leader_survives_a_wal_longer_than_four_index_parts(three: Processes):
     async def story() -> None:
         await three.grow()
@@ -163,50 +157,3 @@ def test_transaction_of_80_mib_commits_with_constant_readers(nodes: InProcess):
     asyncio.run(story())
 
     assert set(answers) == {0, 80}, "readers must run before and after the commit"
-
-
-def test_walguard_leaves_other_sqlite_connections_alone(tmp_path: Path):
-    """The guard sees every connection that is opened, Python's own too. It must leave those to SQLite."""
-    assert native.load().proven
-    with closing(sqlite3.connect(tmp_path / "own")) as one, closing(sqlite3.connect(tmp_path / "own")) as other:
-        one.execute("PRAGMA journal_mode = WAL")
-        one.execute("CREATE TABLE t (n INTEGER)")
-        one.commit()
-        one.execute("INSERT INTO t SELECT 1")
-        assert other.execute("SELECT count(*) FROM t").fetchone() == (0,)
-        one.commit()
-        assert other.execute("SELECT count(*) FROM t").fetchone() == (1,)
-    with closing(sqlite3.connect(":memory:")) as memory:
-        assert memory.execute("SELECT 1").fetchone() == (1,)
-
-
-@pytest.mark.long
-@wal_index_in_files
-@unpatched
-def test_libdqlite_without_walguard_aborts_on_a_long_wal(tmp_path: Path):
-    """wal_guard.py exists because of this abort. The test fails once libdqlite is fixed."""
-    three = Processes(tmp_path, 3, guarded=False)
-
-    async def story() -> tuple[int, int | None]:
-        await three.grow()
-        await three.wait_for_roles(3, 0)
-        for _ in range(10):
-            leader = await three.wait_for_leader()
-            try:
-                async with await opened(three, leader) as writer, await opened(three, leader) as reader:
-                    await fill(writer)
-                    length = await lengthen(three, leader, writer, reader, _LIMIT_FRAMES)
-                    with pytest.raises(errors.DbAccessorError):
-                        async with await opened(three, leader) as newcomer:
-                            await newcomer.query("SELECT count(*) FROM big")
-                return length, await asyncio.to_thread(three.children[leader].wait, 10)
-            except (errors.Indefinite, errors.NotLeader, errors.NotReady):
-                assert three.children[leader].poll() is None
-        raise AssertionError("no leader stays long enough")
-
-    try:
-        length, status = asyncio.run(story())
-    finally:
-        three.close()
-
-    assert status == -signal.SIGABRT, f"it survives a log of {length} frames: wal_guard.py may not be needed any more"

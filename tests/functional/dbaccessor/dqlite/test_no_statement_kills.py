@@ -10,7 +10,6 @@ import pytest
 from clusters.dqlite_nodes import Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database, Transaction
-from plugins.library_version import queries_on_threads
 
 # docs/contribute/workarounds.md, and what else people write. Each is refused, or harmless.
 HOSTILE = [
@@ -110,7 +109,6 @@ def test_hostile_statements_cause_no_crash_or_failover(three: Processes):
 ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 40000000) SELECT count(*) FROM c"
 
 
-@queries_on_threads
 @pytest.mark.parametrize("in_transaction", [False, True])
 def test_abandoned_long_query_blocks_no_other_caller(three: Processes, in_transaction: bool):
     async def play() -> None:

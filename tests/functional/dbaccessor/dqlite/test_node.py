@@ -19,17 +19,9 @@ import pytest
 from clusters import dqlite_nodes
 from clusters.dqlite_nodes import InProcess, until
 from dbaccessor import errors
-from dbaccessor.dqlite import native, node, node_dir
+from dbaccessor.dqlite import library_file, node, node_dir
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.dqlite.raft import disk_log, new_log
-
-
-def test_library_is_new_enough_and_reports_its_version():
-    library = native.load()
-
-    assert library.version_info >= native.OLDEST
-    assert library.has("dqlite_node_start")
-    assert not library.has("dqlite_node_fly")
 
 
 def test_bootstrapped_cluster_has_one_voter_with_the_random_id(nodes: InProcess):
@@ -245,30 +237,9 @@ def test_a_survivor_of_two_is_writable_again_after_recovery(nodes: InProcess):
     asyncio.run(play())
 
 
-def test_a_missing_library_is_an_error_that_names_the_version_needed():
-    code = (
-        "from dbaccessor import errors\n"
-        "from dbaccessor.dqlite import native\n"
-        "try:\n    native.load()\n"
-        "except errors.LibraryTooOld as error:\n    print(error)\n"
-    )
-    result = subprocess.run(
-        [sys.executable, "-c", code],
-        env={"HA_CONTROLLER_LIBDQLITE": "libno-such-thing.so", "PYTHONPATH": ":".join(sys.path)},
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=True,
-    )
-
-    assert "1.18.0 is required" in result.stdout
-    assert "libno-such-thing.so" in result.stdout
-
-
 @pytest.mark.parametrize("how", ["LD_PRELOAD", "RTLD_GLOBAL"])
 @pytest.mark.parametrize("is_another", [True, False])
-def test_only_the_pinned_engine_starts_with_another_global_sqlite(tmp_path, how, is_another):
-    is_refused = is_another and not native.load().pinned
+def test_engine_starts_with_another_global_sqlite(tmp_path, how, is_another):
     ctypes.CDLL("libsqlite3.so.0")
     own = re.findall(r"/\S*libsqlite3\S*", Path("/proc/self/maps").read_text())[0]
     # The linker takes a library with the same SONAME for the same library.
@@ -279,8 +250,8 @@ def test_only_the_pinned_engine_starts_with_another_global_sqlite(tmp_path, how,
         f"asyncio.run(dbaccessor.DbAccessor(pathlib.Path({str(tmp_path)!r}), ready_seconds=0).__aenter__())"
     )
     environment = {"PYTHONPATH": ":".join(sys.path), **({"LD_PRELOAD": library} if how == "LD_PRELOAD" else {})}
-    environment["HA_CONTROLLER_LIBDQLITE"] = native.library_path()
+    environment["HA_CONTROLLER_LIBDQLITE"] = library_file.path()
 
     said = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, timeout=60)
 
-    assert ("remove it from LD_PRELOAD" if is_refused else "not ready after 0 s") in said.stderr.splitlines()[-1]
+    assert "not ready after 0 s" in said.stderr.splitlines()[-1]

@@ -12,12 +12,11 @@ import pytest
 from clusters.dqlite_nodes import InProcess, until
 from dbaccessor.dqlite import node
 from dbaccessor.dqlite.raft import disk_log, membership
-from plugins import library_version
 
 # Beyond the 1024 to 1280 entries after which a node takes a snapshot and throws old segments away.
 WRITES = 1300
-# Each writes into a database of its own, so that entries reach the disk together. That corrupts the heap of 1.18.1.
-WRITERS = 1 if library_version.IS_OLD else 10
+# Each writes into a database of its own, so that entries reach the disk together.
+WRITERS = 10
 AT_ONCE = 50
 
 

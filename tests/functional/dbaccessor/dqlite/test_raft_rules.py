@@ -19,10 +19,7 @@ from clusters.dqlite_nodes import DEADLINE_SECONDS, InProcess
 from dbaccessor.dqlite import node
 from dbaccessor.dqlite.raft import disk_log, new_log, protocol, requests
 from dbaccessor.dqlite.raft.entries import LastEntry
-from plugins import library_version
 from samples import raft_messages
-
-pytestmark = library_version.patched
 
 VOTE_RESULT = 4
 BARRIER = 2
@@ -102,7 +99,7 @@ def entries(before: int, terms: list[int]) -> bytes:
     return raft_messages.message(1, header, raft_messages.words(*range(before + 1, before + 1 + len(terms))))
 
 
-def test_candidate_asks_under_an_alias_so_that_an_unpatched_voter_never_votes_twice(nodes: InProcess, voter: Peer):
+def test_candidate_asks_under_an_alias(nodes: InProcess, voter: Peer):
     assert voter.next(protocol.REQUEST_VOTE)[1] == nodes.ids[0] + 2**63
 
 

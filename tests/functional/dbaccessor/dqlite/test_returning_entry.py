@@ -15,10 +15,9 @@ from clusters.faulty_node import WithFaultyDisk
 from dbaccessor.dqlite.raft import disk_log, requests
 from dbaccessor.dqlite.raft.disk_log import LastEntry
 from injection.faulty_disk import Fault
-from plugins import library_version
 from samples import raft_messages
 
-pytestmark = [library_version.patched, pytest.mark.needs("cc")]
+pytestmark = pytest.mark.needs("cc")
 
 BARRIER = 2
 

@@ -11,7 +11,6 @@ import struct
 
 from clusters.dqlite_nodes import DEADLINE_SECONDS, Processes, until
 from dbaccessor import errors
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft import requests
 from samples import raft_messages
 
@@ -20,22 +19,22 @@ LATENCY_MS = 200
 ALIAS_BIT = 1 << 63
 
 
-def say(nodes: Processes, to: int, speaker: int, message: bytes, *, aliases: bool) -> None:
+def say(nodes: Processes, to: int, speaker: int, message: bytes) -> None:
     """Return when the node has handled the message: it closes the connection only then."""
     said = requests.introduction(nodes.ids[speaker], nodes.name(speaker)) + message
     with socket.create_connection(("127.0.0.1", nodes.ports[to]), DEADLINE_SECONDS) as stream:
-        stream.sendall(raft_messages.with_aliases(said) if aliases else said)
+        stream.sendall(said)
         stream.shutdown(socket.SHUT_WR)
         assert stream.recv(1) == b""
 
 
-def votes(nodes: Processes, voter: int, candidates: tuple[int, ...], term: int, *, aliases: bool) -> set[int]:
+def votes(nodes: Processes, voter: int, candidates: tuple[int, ...], term: int, alias: int) -> set[int]:
     """Let the candidates ask one after another, as in an ordinary election. Return the ids that got the vote."""
-    say(nodes, voter, candidates[0], raft_messages.append_entries_result(term), aliases=aliases)
+    say(nodes, voter, candidates[0], raft_messages.append_entries_result(term))
     found = set()
     for candidate in candidates:
-        request = raft_messages.message(3, raft_messages.words(term, nodes.ids[candidate], 10**6, term - 1, 0))
-        say(nodes, voter, candidate, request, aliases=aliases)
+        request = raft_messages.message(3, raft_messages.words(term, nodes.ids[candidate] | alias, 10**6, term - 1, 0))
+        say(nodes, voter, candidate, request)
         files = nodes.directory(voter).glob("metadata[12]")
         _, _, stored_term, vote = max(struct.unpack("<4Q", file.read_bytes()) for file in files)
         assert stored_term == term and vote
@@ -49,7 +48,7 @@ async def hand_over(nodes: Processes, leader: int, target: int) -> None:
             await connection.transfer(nodes.ids[target])
 
 
-def test_only_an_unpatched_node_without_aliases_votes_twice_during_a_handover(three: Processes):
+def test_node_votes_only_once_during_a_handover(three: Processes):
     async def play() -> None:
         three.latency_ms = LATENCY_MS
         await three.grow()
@@ -65,15 +64,12 @@ def test_only_an_unpatched_node_without_aliases_votes_twice_during_a_handover(th
         handing_over = asyncio.create_task(hand_over(three, leader, others[0]))
         await until(has_begun, "the handover")
         terms, orders = itertools.count(100), list(itertools.permutations(others))
-        with_aliases = [votes(three, leader, order, next(terms), aliases=True) for order in orders]
-        without = [votes(three, leader, order, next(terms), aliases=False) for order in orders]
+        with_aliases = [votes(three, leader, order, next(terms), alias=ALIAS_BIT) for order in orders]
+        without = [votes(three, leader, order, next(terms), alias=0) for order in orders]
         three.signal(leader, signal.SIGKILL)
         await handing_over
 
         assert with_aliases == [{three.ids[first]} for first, _ in orders]
-        if native.load().pinned:
-            assert without == with_aliases
-        else:
-            assert sorted(map(len, without)) == [1, 2], "the library no longer votes twice, or the handover was over"
+        assert without == with_aliases
 
     asyncio.run(play())

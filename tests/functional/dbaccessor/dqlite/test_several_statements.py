@@ -11,9 +11,6 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
-from plugins import library_version
-
-pytestmark = library_version.begin_with_parameters
 
 
 @pytest.fixture(autouse=True)
@@ -90,7 +87,6 @@ def test_each_commit_of_a_request_gets_its_own_log_entry(nodes):
     asyncio.run(play())
 
 
-@library_version.patched
 def test_the_statements_of_a_write_transaction_share_a_thread(nodes):
     FUNCTIONS.create_function("running_thread", 0, threading.get_native_id)
 

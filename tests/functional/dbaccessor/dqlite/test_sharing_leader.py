@@ -13,9 +13,6 @@ from dbaccessor.client.sync.connection import run_blocking
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.embedded import launcher
 from dbaccessor.sql.marks import Mark
-from plugins import library_version
-
-pytestmark = library_version.patched
 
 ADD = "UPDATE counter SET n = n + 1"
 # This changes a row only on a connection on which another write has run before.

@@ -12,13 +12,10 @@ import pytest
 
 from clusters.dqlite_nodes import Processes
 from dbaccessor import errors
-from dbaccessor.dqlite import native
+from dbaccessor.dqlite import library_file
 from injection.failing_malloc import FailingMalloc
 from injection.log_pipe import LogPipe
-from plugins import library_version
 from system import preloaded
-
-pytestmark = library_version.patched
 
 PREAMBLE = """
 import pathlib, resource, sys
@@ -115,7 +112,7 @@ def test_start_without_memory_is_not_mistaken_for_damaged_data(tmp_path):
 
 @pytest.mark.long
 def test_failed_assertion_exits_although_stderr_is_full(tmp_path):
-    line = [sys.executable, "-c", PREAMBLE + FAILED_ASSERTION, tmp_path, native.library_path()]
+    line = [sys.executable, "-c", PREAMBLE + FAILED_ASSERTION, tmp_path, library_file.path()]
 
     with LogPipe(tmp_path / "log") as log, log.stalled(), log.path.open("wb") as stderr:
         done = subprocess.run(line, env=preloaded.environment(), stderr=stderr, timeout=60)

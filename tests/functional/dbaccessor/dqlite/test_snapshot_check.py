@@ -10,10 +10,7 @@ import pytest
 from clusters.dqlite_nodes import InProcess, until
 from dbaccessor import errors
 from dbaccessor.dqlite.raft import disk_log, file_format, new_log, snapshot_file
-from plugins import library_version
 from samples import awkward_content
-
-checks_pages = pytest.mark.skipif(library_version.IS_OLD, reason="this libdqlite checks no pages of a snapshot")
 
 
 def seed(nodes: InProcess, databases: dict[str, Path]) -> None:
@@ -46,7 +43,6 @@ def test_node_starts_and_joins_whatever_the_database_contains(nodes: InProcess, 
     asyncio.run(play())
 
 
-@checks_pages
 @pytest.mark.parametrize("damage", awkward_content.DAMAGES)
 def test_node_does_not_start_on_a_damaged_page(
     nodes: InProcess, tmp_path: Path, caplog: pytest.LogCaptureFixture, damage: str
@@ -60,7 +56,6 @@ def test_node_does_not_start_on_a_damaged_page(
     assert [r.args[0] for r in caplog.records if "cannot load" in r.msg] == ["bad"]
 
 
-@checks_pages
 def test_follower_does_not_install_a_damaged_page(nodes: InProcess, tmp_path: Path, caplog: pytest.LogCaptureFixture):
     seed(nodes, {"bad": awkward_content.write_damaged(tmp_path / "sound", None)})
     nodes.start(0)

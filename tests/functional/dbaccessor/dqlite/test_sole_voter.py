@@ -15,9 +15,8 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol.connection import Role
 from dbaccessor.dqlite.raft import disk_log, new_log
 from injection.faulty_disk import Fault
-from plugins import library_version
 
-pytestmark = [library_version.patched, pytest.mark.needs("cc")]
+pytestmark = pytest.mark.needs("cc")
 
 
 @pytest.mark.parametrize("role", [Role.VOTER, Role.SPARE], ids=["second voter", "one voter"])

@@ -10,7 +10,6 @@ from clusters.dqlite_nodes import Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
 from dbaccessor.dqlite.protocol import results
-from plugins import library_version
 
 LONG_NAMES = [f"a_rather_long_name_number_{n}" for n in range(300)]
 
@@ -41,7 +40,6 @@ async def names(db):
     return [row["name"] for row in await db.read("SELECT name FROM t ORDER BY id")]
 
 
-@library_version.returning
 def test_returning_gives_the_rows_the_count_and_the_id(play):
     async def story(db):
         result = await db.execute("INSERT INTO t (name) VALUES ('a'), ('b') RETURNING id, name")
@@ -53,22 +51,6 @@ def test_returning_gives_the_rows_the_count_and_the_id(play):
             with pytest.raises(errors.ConstraintFailed):
                 await tx.query("INSERT INTO t (name) VALUES ('x'), ('b') RETURNING id")
         assert await names(db) == ["c", "b"]
-
-    play(story)
-
-
-@pytest.mark.skipif(not library_version.IS_OLD, reason="needs libdqlite 1.18.1: run scripts/debian13")
-def test_returning_on_an_old_library_is_refused_and_ends_the_transaction(play):
-    async def write(tx):
-        await tx.execute("INSERT INTO t (name) VALUES ('a')")
-        with pytest.raises(errors.Refused, match="does not support RETURNING"):
-            await tx.query("INSERT INTO t (name) VALUES ('b') RETURNING id")
-
-    async def story(db):
-        with pytest.raises(errors.Refused, match="nothing was committed"):
-            await db.run(write)
-        await db.execute("INSERT INTO t (name) VALUES ('next')")
-        assert await names(db) == ["next"]
 
     play(story)
 
@@ -85,7 +67,6 @@ def test_returning_is_refused_where_nothing_may_be_written(play):
     play(story)
 
 
-@library_version.returning
 @pytest.mark.parametrize("patience", [0.001, 0.02, 0.1])
 def test_caller_cancelled_during_returning_commits_nothing_and_releases_the_lock(play, patience):
     many = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 30000)"
@@ -185,8 +166,6 @@ def test_boolean_and_date_columns_keep_every_kind_of_value(play):
         await db.executemany("INSERT INTO u VALUES (?, ?, ?, ?)", rows)
         assert list(await db.read("SELECT * FROM u")) == rows
         moment = datetime.datetime(2026, 1, 2, 3, 4, 5, tzinfo=datetime.UTC)
-        if library_version.IS_OLD:
-            return
         result = await db.execute("INSERT INTO u VALUES (?, ?, ?, NULL) RETURNING *", (True, moment.date(), moment))
         assert result.returned.one() == (1, "2026-01-02", "2026-01-02 03:04:05+00:00", None)
 

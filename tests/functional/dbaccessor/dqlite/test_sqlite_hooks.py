@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from clusters import dqlite_nodes
-from clusters.dqlite_nodes import Cluster, InProcess, Processes, until
+from clusters.dqlite_nodes import Cluster, InProcess, Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.aio.database import Database, Transaction
@@ -18,9 +18,6 @@ from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.workarounds import interrupts, size_limits
-from dbaccessor.unpatched import abandoned_statements
-from plugins import library_version
-from plugins.library_version import unpatched
 
 TABLE = "CREATE TABLE t (n INTEGER NOT NULL PRIMARY KEY, b BLOB)"
 # Each request is the number of a row, and its size in bytes.
@@ -173,7 +170,6 @@ def test_open_connection_picks_up_a_raised_limit(limited: InProcess, monkeypatch
     play(limited, story)
 
 
-@library_version.large_temporary_tables
 def test_a_temporary_table_goes_to_disk_and_does_not_count(limited: InProcess):
     async def story(database: Database) -> None:
         async with database.transaction() as tx:
@@ -237,54 +233,6 @@ async def reader(cluster: Cluster, token: int) -> Connection:
     await connection.open_database("data")
     await connection.allow_interrupts()
     return connection
-
-
-@unpatched
-def test_an_interrupt_reaches_a_query_that_begins_later_and_no_other_connection(nodes: InProcess):
-    # Many seconds of work, and not endless: if this test fails, the node must still stop.
-    slow = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ?) SELECT count(*) FROM c"
-
-    async def story() -> None:
-        token = interrupts.new_token()
-        async with await reader(nodes, token) as given_up, await reader(nodes, interrupts.new_token()) as other:
-            interrupts.abandon(token, asyncio.get_running_loop())
-
-            with pytest.raises(errors.NotReady, match="interrupted"):
-                await given_up.query(slow, (100_000_000,))
-
-            assert (await other.query(slow, (500_000,))).rows == ((500_000,),)
-
-        async def is_forgotten() -> bool:
-            return token not in abandoned_statements._open
-
-        await until(is_forgotten, "the end of the node's connection")
-
-    nodes.found()
-    asyncio.run(story())
-
-
-@unpatched
-def test_a_writer_that_is_being_interrupted_cannot_commit(nodes: InProcess, monkeypatch: pytest.MonkeyPatch):
-    """The node would abort if the interrupt reached the checkpoint that follows a commit."""
-    monkeypatch.setattr(abandoned_statements, "WRITER_GRACE_REPEATS", 0)
-
-    async def story(database: Database) -> None:
-        token = interrupts.new_token()
-        async with Connection(*await nodes.streams(0), deadline_seconds=30, token=token) as writer:
-            await writer.open_database(database.name)
-            await writer.allow_interrupts(writes=True)
-            await writer.execute("BEGIN IMMEDIATE")
-            await writer.execute("INSERT INTO t VALUES (1, NULL)")
-            abandoned_statements.interrupt(token, asyncio.get_running_loop(), repeats=1)
-
-            with pytest.raises(errors.Refused):
-                await writer.execute("COMMIT")
-
-        await insert(database, 2, size=1)
-        assert await numbers(database) == [2]
-
-    nodes.found()
-    play(nodes, story)
 
 
 def test_node_without_sqlite_hooks_still_answers_reads(tmp_path: Path):

@@ -13,9 +13,6 @@ from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.dqlite.workarounds import size_limits
-from plugins import library_version
-
-pytestmark = library_version.patched
 
 MIB = 1 << 20
 NO_MEMORY = 7

@@ -16,9 +16,6 @@ from clusters.wire_link import DEADLINE_SECONDS, WireLink
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
-from plugins import library_version
-
-pytestmark = library_version.patched
 
 PREPARE, QUERY, FINALIZE, CONNECT, DESCRIBE = 4, 6, 7, 11, 18
 NUMBERS = "WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c)"

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from clusters.embedded_members import Members
-from plugins import library_version, member_processes
+from plugins import member_processes
 
 # Django is configured once for each process.
 SET_UP = """
@@ -140,7 +140,6 @@ assert ask("SELECT * FROM app_note") == [(1, 1, "5%", 0)]
 """
 
 
-@library_version.returning
 @pytest.mark.parametrize(
     "story",
     [

@@ -9,14 +9,12 @@ from pathlib import Path
 import pytest
 
 from clusters.embedded_members import Members
-from plugins import library_version
 
 PACKAGES = os.environ.get("HA_CONTROLLER_PACKAGES")
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-@library_version.patched
 @pytest.mark.parametrize("down", ["follower", "leader"])
 def test_nine_of_ten_admin_queries_are_local_even_with_one_member_down(tmp_path: Path, down: str):
     def browse() -> float:

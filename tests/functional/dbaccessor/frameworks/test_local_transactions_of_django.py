@@ -8,12 +8,10 @@ import sys
 import pytest
 
 from clusters.served_members import Served
-from plugins import library_version
 
 
 @pytest.mark.long
 @pytest.mark.timeout(300)
-@library_version.patched
 @pytest.mark.parametrize("like_sqlite3", [False, True], ids=["own rules", "like_sqlite3"])
 def test_nine_of_ten_transactions_of_the_admin_run_on_the_replica(tmp_path, like_sqlite3):
     with Served(tmp_path, has_metrics=True) as members:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from plugins import library_version, member_processes
+from plugins import member_processes
 
 ROOT = Path(__file__).parents[4]
 NETWORK = f"127.142.{os.getpid() % 250}."
@@ -95,7 +95,6 @@ def kill(server):
         server.wait(30)
 
 
-@library_version.returning
 @pytest.mark.long
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(("name", "make_project"), [("django", make_django), ("sqlalchemy", make_sqlalchemy)])

@@ -11,7 +11,6 @@ import pytest
 
 import dbaccessor
 from clusters.served_members import LIBRARY, Served
-from plugins import library_version
 from programs import orm_writer
 from samples import releases
 
@@ -83,7 +82,6 @@ def check_kills(shop, count):
         assert "retry the transaction: its connection was lost" in errors[0]
 
 
-@library_version.returning
 def test_planned_stop_fails_no_request_and_a_kill_at_most_one(tmp_path):
     with open_shop(tmp_path) as shop:
         check_planned_stops(shop, 1)

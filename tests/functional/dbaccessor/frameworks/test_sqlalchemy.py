@@ -17,7 +17,6 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 import dbaccessor
 from dbaccessor import dbapi
-from plugins import library_version
 
 
 class Base(orm.DeclarativeBase):
@@ -46,8 +45,6 @@ def url(empty):
 
 @pytest.fixture
 def engine(url):
-    if library_version.IS_OLD:
-        pytest.skip("this libdqlite cannot run RETURNING")
     engine = sa.create_engine(url)
     Base.metadata.create_all(engine)
     with orm.Session(engine) as session, session.begin():

@@ -13,12 +13,9 @@ from clusters.applications import cluster as cluster
 from clusters.applications import shop as shop
 from clusters.applications import stack as stack
 from dbaccessor import dbapi
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.sql import marks
 from samples.certificate_authority import put
-
-pytestmark = pytest.mark.skipif(not native.load().pinned, reason="only the engine can confine a connection")
 
 
 def test_the_client_names_the_only_database(shop):

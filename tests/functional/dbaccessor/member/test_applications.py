@@ -15,7 +15,6 @@ from clusters.applications import stack as stack
 from clusters.loopback import Cluster
 from controller.unit import unix_http
 from dbaccessor import dbapi, errors
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.network import handshake
@@ -24,8 +23,6 @@ from dbaccessor.network.tls import grants
 from dbaccessor.sql import statements, wide_rows
 from samples import releases
 from samples.certificate_authority import put
-
-pytestmark = pytest.mark.skipif(not native.load().pinned, reason="only the engine can confine a connection")
 
 # Every request in libdqlite's protocol.h, with valid fields, and one that it does not have.
 REQUESTS = {

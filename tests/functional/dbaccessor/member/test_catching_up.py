@@ -14,9 +14,7 @@ import pytest
 from clusters.loopback import Cluster
 from clusters.offline import database, insert, rows
 from clusters.rows import retry_transaction
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.raft.file_format import Listing
-from dbaccessor.member import raft_watch
 
 PACE = "dbaccessor.dqlite.raft.snapshot_pace"
 SNAPSHOT_AFTER = f"{PACE}.MIN_ENTRIES"
@@ -119,7 +117,7 @@ def test_member_whose_raft_has_stopped_reports_it_and_restarts(cluster: Cluster,
 
     lead(cluster, heir)
 
-    cause = "failed: persist metadata" if native.load().pinned else raft_watch.STOPPED
+    cause = "failed: persist metadata"
     cluster.wait(lambda: cause in shown(cluster, n)["problem"], "the cause is named")
     cluster.freeze(n)
     for file in files:
@@ -150,7 +148,7 @@ def test_member_that_cannot_install_a_snapshot_reports_it_and_catches_up_later(c
 
     cluster.configure([0, 1])
 
-    cause = "failed: install snapshot" if native.load().pinned else raft_watch.NOT_INSTALLED
+    cause = "failed: install snapshot"
     cluster.wait(lambda: cause in (cluster.root / "1.log").read_text(), "the cause is named")
     resource.prlimit(cluster.pid(1), resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY,) * 2)
     cluster.wait(lambda: cluster.role_counts(0)[0] == 2 and is_current(cluster, 1), "it has caught up", 90)

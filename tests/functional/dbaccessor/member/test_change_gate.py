@@ -13,17 +13,13 @@ import pytest
 
 from clusters import dqlite_nodes
 from clusters.dqlite_nodes import DEADLINE_SECONDS, InProcess, until
-from clusters.loopback import Cluster
 from dbaccessor import errors
-from dbaccessor.accessor import DbAccessor
 from dbaccessor.client.aio.namespaces import CONTROLLER
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection, Role
 from dbaccessor.dqlite.raft import protocol
 from dbaccessor.member.leader import change_gate
 from dbaccessor.member.leader.change_gate import ChangeGate
 from message_facts import with_facts
-from plugins import library_version
 
 # A leader that hears from no follower steps down after 15 latencies.
 SLOW_LATENCY_MS = 300
@@ -88,7 +84,7 @@ def test_new_leader_changes_nothing_before_it_has_committed_an_entry(nodes: Rela
                 assert await new.cluster() == before
                 assert not gate.is_changing()
 
-            await (refuses_bare_changes if native.load().pinned else accepts_a_bare_change)(new)
+            await refuses_bare_changes(new)
             await asyncio.gather(handing_over, return_exceptions=True)
 
     async def refuses_bare_changes(new: Connection) -> None:
@@ -103,12 +99,6 @@ def test_new_leader_changes_nothing_before_it_has_committed_an_entry(nodes: Rela
         nodes.loses_entries = False
         await nodes.gate(1).remove(nodes.ids[2])
         assert await has_two_members()
-
-    async def accepts_a_bare_change(new: Connection) -> None:
-        bare = asyncio.create_task(dqlite_nodes.remove(new, nodes.ids[2]))
-        await until(has_two_members, "libdqlite's own change before the first commit")
-        nodes.loses_entries = False
-        await asyncio.gather(bare, return_exceptions=True)
 
     async def has_two_members() -> bool:
         return len(await nodes.members()) == 2
@@ -157,44 +147,4 @@ def test_waiting_promotion_outlasts_its_caller_but_not_its_term(nodes: Relayed, 
         await until(has_ended, "the end of the promotion")
         assert await until(nodes.gate(1).members, "the first commit") == before
 
-    asyncio.run(play())
-
-
-@library_version.unpatched
-def test_leader_cannot_win_another_term_between_its_commit_and_its_change(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-):
-    async def hand_over(dqlite_id: int) -> None:
-        deadline = asyncio.get_running_loop().time() + DEADLINE_SECONDS
-        async with await cluster.connector(0, 1, 2).to_leader(deadline=deadline) as leader:
-            await leader.transfer(dqlite_id)
-
-    async def play() -> None:
-        async with DbAccessor(cluster.state_dir(0)) as accessor:
-            cluster.configure(range(3))
-            cluster.start(1, 2)
-            await asyncio.to_thread(cluster.wait, lambda: cluster.role_counts(1) == (3, 0, 0), "three voters")
-            membership = accessor._running.parts.membership
-            gate, await_commit_in_term = membership.gate, membership.gate._await_commit_in_term
-            own, other, _ = await until(gate.members, "the last promotion")
-
-            async def then_lose_the_leadership_and_ask_for_it_again() -> None:
-                await await_commit_in_term()
-                await hand_over(other.dqlite_id)
-                with contextlib.suppress(errors.DbAccessorError):
-                    await hand_over(own.dqlite_id)
-
-            async with membership.roles.lock:
-                with monkeypatch.context() as patch, pytest.raises(errors.NotLeader):
-                    patch.setattr(gate, "_await_commit_in_term", then_lose_the_leadership_and_ask_for_it_again)
-                    await gate.add(9, "controller-9-9")
-
-            async def leads_again() -> bool:
-                with contextlib.suppress(errors.Refused):  # It leads already.
-                    await hand_over(own.dqlite_id)
-                return len(await gate.members()) == 3
-
-            await until(leads_again, "an election after the change")
-
-    cluster.configure([0])
     asyncio.run(play())

@@ -11,10 +11,7 @@ from clusters.served_members import Served, status
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.program import clusters
-from plugins import library_version
 from samples import releases
-
-pytestmark = library_version.patched
 
 
 @pytest.fixture

@@ -15,7 +15,6 @@ from dbaccessor.client import retry
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.state.reading import DATA
-from plugins import library_version
 
 # SQLite needs half a page for each row.
 _ROWS = (
@@ -104,4 +103,4 @@ def test_deposed_leader_has_no_uncommitted_rows_after_reelection(cluster: Cluste
     cluster.wait(leads, "it leads again", 30)
     assert asyncio.run(count(cluster)) == (str(leader), thousands * 1000)
     restarted = "restarting the node from its log" in (cluster.state_dir(leader).parent / f"{leader}.log").read_text()
-    assert library_version.IS_OLD or not restarted  # Without the hooks, only a restart repairs the node.
+    assert not restarted

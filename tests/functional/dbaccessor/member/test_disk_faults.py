@@ -16,9 +16,8 @@ from fault_run import on_faulty_disks as scenes
 from fault_run.on_faulty_disks import Members
 from injection import faulty_disk
 from injection.faulty_disk import Fault, Spread
-from plugins import library_version
 
-pytestmark = [library_version.patched, pytest.mark.needs("cc")]
+pytestmark = pytest.mark.needs("cc")
 
 SEED = int(os.environ.get("HA_CONTROLLER_DISK_SEED", "1"))
 SCENES = [scenes.leading, scenes.following, scenes.voting, scenes.truncating, scenes.installing]

@@ -12,7 +12,6 @@ from dbaccessor.member.proxy import drain
 from dbaccessor.modes import Mode
 from dbaccessor.network import local_writers
 from dbaccessor.schema import Patch
-from plugins import library_version
 
 TABLE = Patch(1, "0001-sale.sql", ("CREATE TABLE sale (id INTEGER PRIMARY KEY)",))
 INSERT = "INSERT INTO sale DEFAULT VALUES"
@@ -136,7 +135,6 @@ def test_transaction_that_outlasts_the_deadline_is_replayed(cluster, monkeypatch
 
 
 @pytest.mark.long
-@library_version.queries_on_threads
 @pytest.mark.parametrize("reader", [0, 1], ids=["on-the-leader", "on-a-follower"])
 def test_transfer_waits_for_a_slow_query(cluster, reader):
     endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"

@@ -82,7 +82,6 @@ def test_constant_readers_cause_a_leader_change_but_no_abort(cluster: Cluster, c
     everybody = range(count)
     cluster.constants["dbaccessor.dqlite.workarounds.wal_watch.LONG_FRAMES"] = min(length, wal_watch.LONG_FRAMES)
     # A new log is looked for so often; until then it grows.
-    cluster.constants["dbaccessor.unpatched.wal_length._LIST_SECONDS"] = 0.5
     cluster.form(count)
     seen = {0.0}
 

@@ -113,7 +113,6 @@ def test_surviving_spare_waits_and_names_hactl_recover(cluster):
     cluster.kill(*gone)
     cluster.configure([spare], departed=[str(n) for n in gone])
 
-    # On 1.18.1 it does not even know that it is a spare.
     stays_out(cluster, spare, "so its log may be outdated or empty")
 
 

@@ -3,10 +3,9 @@
 import pytest
 
 from message_facts import has_facts
-from plugins import library_version
 from system import private_network
 
-pytestmark = [library_version.patched, pytest.mark.needs("tc")]
+pytestmark = pytest.mark.needs("tc")
 
 
 def play(scenario, root, *numbers):

@@ -2,11 +2,10 @@
 
 import pytest
 
-from plugins import library_version
 from samples import releases
 from system import private_network
 
-pytestmark = [library_version.patched, pytest.mark.needs("tc"), pytest.mark.long]
+pytestmark = [pytest.mark.needs("tc"), pytest.mark.long]
 
 
 def play(*arguments):

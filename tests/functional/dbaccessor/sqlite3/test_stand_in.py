@@ -20,7 +20,6 @@ from dbaccessor import dbapi
 from dbaccessor import sqlite3 as stand_in
 from dbaccessor.dbapi import extensions
 from message_facts import with_facts
-from plugins import library_version
 
 TABLES = """
     CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE, born DATE, is_new BOOLEAN NOT NULL DEFAULT 0);
@@ -67,7 +66,6 @@ def test_a_new_database_looks_empty(connect):
     assert list(db.iterdump()) == ["BEGIN TRANSACTION;", "COMMIT;"]
 
 
-@library_version.returning
 def test_data_that_resembles_the_schema_is_not_changed(same):
     same(
         "CREATE TABLE table_info (type)",

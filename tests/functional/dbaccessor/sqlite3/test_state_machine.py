@@ -25,15 +25,13 @@ from hypothesis import strategies as st
 import dbaccessor
 from clusters import commit_paths
 from clusters.served_members import Served
-from dbaccessor.dqlite import native
 from models import sqlite3_calls as calls
 from models.sqlite3_differences import DIFFERENCES
 from models.sqlite3_twins import Twins
 from models.transaction_twins import MEMBERS_ZONE, TransactionTwins
-from plugins import library_version
 from system import engine_sqlite3
 
-pytestmark = [library_version.returning, pytest.mark.filterwarnings("ignore:binding .* is a named parameter")]
+pytestmark = pytest.mark.filterwarnings("ignore:binding .* is a named parameter")
 
 MANUAL = Path(__file__).parents[4] / "docs" / "reference" / "sqlite-differences.md"
 SECONDS = float(os.environ.get("HA_CONTROLLER_SQLITE3_SECONDS", "30"))
@@ -150,9 +148,8 @@ def require_paths(counts, **min_shares):
     """Require more than these shares of all commits, which include those that prepare a database."""
     print(dict(counts))
     commits = counts["replica"] + counts["moved"] + counts["leader"]
-    if native.load().pinned:  # A distribution's libdqlite runs every transaction on the leader.
-        for path, min_share in min_shares.items():
-            assert counts[path] > min_share * commits, path
+    for path, min_share in min_shares.items():
+        assert counts[path] > min_share * commits, path
 
 
 def test_seeded_calls_behave_as_in_sqlite3(tmp_path, members, follower, tally):

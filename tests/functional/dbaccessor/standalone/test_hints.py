@@ -15,7 +15,6 @@ from clusters.embedded_members import Members
 from clusters.loopback import LIB
 from dbaccessor import dbapi
 from dbaccessor.client.local_reads import library
-from dbaccessor.dqlite import native
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.program import clusters
 from dbaccessor.state import hint_socket
@@ -83,7 +82,6 @@ def test_member_confirms_only_what_is_true_now(members):
         dbaccessor.connect(members.root / "0", database="brief", local_reads=False).execute("SELECT 1")
 
 
-@pytest.mark.skipif(not native.load().pinned, reason="the program may have another SQLite")
 def test_member_confirms_the_leaders_build(members):
     assert ask(members, 0, LeaderHasBuild(library.build())) is not None
 

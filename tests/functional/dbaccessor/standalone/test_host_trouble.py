@@ -18,14 +18,13 @@ from clusters.served_members import Served, ready_member
 from dbaccessor import dbapi
 from dbaccessor.cli import entry_point
 from dbaccessor.client.connectors import OutsideConnector
-from dbaccessor.dqlite import native
 from dbaccessor.standalone import member_client
 from dbaccessor.state import status_socket
 from injection import freezing, shortages
 from injection.failing_malloc import FailingMalloc
 from injection.log_pipe import LogPipe
 from message_facts import has_facts
-from plugins import capabilities, library_version, member_processes
+from plugins import capabilities, member_processes
 from system import memory_limit, preloaded, private_dns
 
 ADDRESS = f"127.79.{os.getpid() % 250}.2"
@@ -59,7 +58,7 @@ def test_failover_succeeds_while_the_log_reader_is_stalled(tmp_path):
             db.execute("INSERT INTO t VALUES (1)")
 
         assert db.execute("SELECT x FROM t").fetchall() == [(1,)]
-        until(lambda: "election" in log.text() or not native.load().pinned)
+        until(lambda: "election" in log.text())
 
 
 def test_status_tells_a_hung_member_and_deleted_sockets_from_a_stopped_member(tmp_path, capsys, monkeypatch):
@@ -131,7 +130,6 @@ def test_idle_member_survives_a_shortage(tmp_path, shortage):
 
 
 @pytest.mark.long
-@library_version.patched
 def test_node_restarts_after_raft_has_run_out_of_memory_without_a_leader(tmp_path):
     malloc, log = FailingMalloc(tmp_path), tmp_path / "log"
     with Served(tmp_path, variables=malloc.environment, log=log) as served:

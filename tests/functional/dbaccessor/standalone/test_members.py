@@ -15,9 +15,7 @@ import dbaccessor
 from clusters.embedded_members import Members
 from clusters.rows import retry_transaction
 from dbaccessor import dbapi
-from dbaccessor.dqlite import native
 from message_facts import with_facts
-from plugins import library_version
 
 
 @pytest.fixture
@@ -50,7 +48,6 @@ def test_bootstrap_needs_all_members_and_a_lost_disk_bootstraps_nothing(members)
     assert keys(members) == {"kept"}
 
 
-@library_version.returning
 def test_every_committed_row_survives_the_loss_of_each_leader(members):
     members.form()
     db = members.connect(autocommit=True)
@@ -146,8 +143,8 @@ def test_leader_without_its_voters_serves_no_reads(members, monkeypatch):
     no_change = "UPDATE t SET key = 'new' WHERE key = 'none'"
     for statement, recent_seconds, error in (
         (no_change, 0, dbapi.Unavailable),
-        # This goes without a query before it. Only a distribution's libdqlite tries to commit its mark.
-        (no_change, 60, dbapi.Unavailable if native.load().pinned else dbapi.CommitInDoubt),
+        # This goes without a query before it.
+        (no_change, 60, dbapi.Unavailable),
         ("SELECT key FROM t", 0, dbapi.Unavailable),
     ):
         monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", 0)

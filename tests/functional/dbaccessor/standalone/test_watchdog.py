@@ -10,7 +10,6 @@ import pytest
 import dbaccessor
 from clusters.served_members import Served, ready_member
 from dbaccessor import dbapi
-from dbaccessor.dqlite import native
 from injection import freezing
 from programs import stuck_member
 
@@ -46,8 +45,6 @@ def test_call_that_holds_the_gil_makes_the_member_exit(tmp_path, capfd, prefix):
 
 
 def test_stuck_libdqlite_loop_makes_the_member_exit(tmp_path, capfd):
-    if native.load().version_info < (1, 18, 4):
-        pytest.skip("this libdqlite runs statements in its loop, so that loop is not watched")
     with member(tmp_path) as process:
         run(tmp_path, "SELECT burn_in_node_loop(1000, FALSE)")
         with pytest.raises(dbapi.Error):

@@ -4,13 +4,6 @@ from mutation.change import Change
 
 CHANGES = (
     Change(
-        "an unpatched member that began with a snapshot is sent entries from before it",
-        "dbaccessor.unpatched.old_entries:OldEntries.without",
-        "lambda self, pieces: memoryview(b''.join(piece for piece, _ in pieces))",
-        "tests/unit/dbaccessor/unpatched/test_old_entries.py"
-        "::test_message_begins_at_the_snapshot_and_keeps_its_last_entry_for_any_chunking",
-    ),
-    Change(
         "a stand-by whose raft has stopped is never restarted",
         "dbaccessor.member.raft_watch:RaftWatch._stays_mute",
         "lambda self, node, following, leader, timing: original(self, node, following, None, timing)",
@@ -43,12 +36,5 @@ CHANGES = (
         "lambda *latency: Timing(**{**vars(original(*latency)), 'standby_timeout_seconds': float('inf')})",
         "tests/unit/dbaccessor/dqlite/roles/test_health.py"
         "::test_a_stand_by_that_stores_nothing_has_failed_after_the_stall_time",
-    ),
-    Change(
-        "large transactions lead to no snapshot, so that a start replays them all",
-        "dbaccessor.member.node_manager:NodeManager.pace_snapshots",
-        "lambda self: None",
-        "tests/functional/dbaccessor/member/test_catching_up.py::test_few_large_transactions_lead_to_snapshots_and_a_short_log",
-        is_unpatched=True,  # The engine also limits the log by itself.
     ),
 )

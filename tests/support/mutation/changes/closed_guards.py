@@ -44,12 +44,4 @@ def changed(self, data):
         "lambda header, file_bytes: file_bytes // PAGE_BYTES",
         _FILES + "test_a_restored_file_has_exactly_the_pages_and_settings_of_an_ordinary_one",
     ),
-    Change(
-        "a database that an earlier version has imported or restored shrinks",
-        "dbaccessor.unpatched.sqlite_hooks:_count_pages_to_vacuum",
-        "lambda context, schema, pages, free_pages, page_bytes: free_pages",
-        "tests/functional/dbaccessor/backup/test_imported_files.py"
-        "::test_a_stored_database_with_auto_vacuum_never_shrinks_and_reuses_its_pages",
-        is_unpatched=True,
-    ),
 )

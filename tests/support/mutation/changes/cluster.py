@@ -108,12 +108,6 @@ def changed(library, *rest):
         "tests/unit/dbaccessor/dqlite/raft/test_raft_vote.py::test_node_that_may_have_lost_its_vote_votes_for_itself",
     ),
     Change(
-        "an unpatched leader that hands over votes twice in one term",
-        "dbaccessor.unpatched.raft_aliases:rewrite",
-        "lambda pieces: pieces",
-        "tests/unit/dbaccessor/dqlite/raft/test_election_model.py::test_no_term_has_two_leaders",
-    ),
-    Change(
         "a member returns with rows that no other has, after the others were set back",
         "dbaccessor.dqlite.raft.log_comparison:find",
         "lambda *place: (found := original(*place)) and Entry(found.index, found.term, found.begin, 0)",

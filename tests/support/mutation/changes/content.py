@@ -8,24 +8,10 @@ _FILES = "tests/unit/dbaccessor/backup/test_sqlite_files.py"
 
 CHANGES = (
     Change(
-        "a constraint that has turned false keeps a node from loading its snapshot",
-        "dbaccessor.unpatched.quick_check:QuickCheck.answer",
-        "lambda self, file, pragma, wal_index: None",
-        f"{_NODE}::test_node_starts_and_joins_whatever_the_database_contains",
-        is_unpatched=True,
-    ),
-    Change(
         "a node loads a snapshot with damaged pages",
         "dbaccessor.sql.page_check:damage",
         "lambda run: None",
         f"{_NODE}::test_node_does_not_start_on_a_damaged_page",
-    ),
-    Change(
-        "a client's quick_check is taken for that of libdqlite",
-        "dbaccessor.unpatched.quick_check:_INDEX_HEADER_BYTES",
-        "0",
-        f"{_NODE}::test_clients_quick_check_reports_the_real_result",
-        is_unpatched=True,
     ),
     Change(
         "a backup's content keeps it from being restored",

@@ -84,39 +84,6 @@ async def changed(dialer, member, address):
         "::test_silent_holder_of_the_write_lock_is_disconnected_for_a_waiter",
     ),
     Change(
-        "a commit after a large partial rollback is acknowledged and lost",
-        "dbaccessor.unpatched.sqlite_hooks:_PRAGMAS",
-        'original.replace(b"cache_spill = OFF", b"cache_spill = ON")',
-        "tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py::test_a_commit_after_a_large_partial_rollback_is_in_the_log",
-        is_unpatched=True,
-    ),
-    Change(
-        "a transaction that cannot be replicated is written into the log",
-        "dbaccessor.unpatched.sqlite_hooks:Hooks._is_too_large",
-        "lambda self, db: False",
-        "tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py"
-        "::test_a_transaction_that_is_too_large_is_refused_and_never_reaches_the_log",
-        is_unpatched=True,
-    ),
-    Change(
-        "SQLite's automatic checkpoint copies a transaction into the database before it is replicated",
-        "dbaccessor.unpatched.sqlite_hooks:Hooks._before_commit",
-        "lambda self, db: self._is_too_large(db)",
-        "tests/functional/dbaccessor/member/test_deposed_leader.py"
-        "::test_deposed_leader_has_no_uncommitted_rows_after_reelection",
-        is_unpatched=True,
-    ),
-    Change(
-        "queries that their callers have given up run on, until the node has no thread left",
-        "dbaccessor.dqlite.protocol.base_connection:BaseConnection.allow_interrupts",
-        """
-async def changed(self, **options):
-    return None
-""",
-        "tests/functional/dbaccessor/test_sql.py::test_node_interrupts_queries_abandoned_by_a_remote_client",
-        is_unpatched=True,  # The engine itself ends the statement of a client that has left.
-    ),
-    Change(
         "a statement that kills nodes is let through",
         "dbaccessor.sql.statements:_read_short",
         'lambda sql: original(re.sub("(?i)returning.*", "", sql))',

@@ -18,18 +18,6 @@ CHANGES = (
         "tests/unit/dbaccessor/client/local_reads/test_replica_client.py::test_a_witness_in_a_newer_term_forbids_the_read",
     ),
     Change(
-        "a local read shows an entry that only one follower has stored",
-        "dbaccessor.client.local_reads.proof:applied_index",
-        "lambda answer, voters, position: answer.needed if answer.followers else answer.commit",
-        "tests/unit/dbaccessor/client/local_reads/test_proof.py::test_local_and_leader_reads_see_all_that_was_acknowledged_or_shown",
-    ),
-    Change(
-        "a local read shows an entry before the leader's node knows that it is committed",
-        "dbaccessor.member.proxy.pump:Pump.has_delivered_all",
-        "lambda self: True",
-        "tests/unit/dbaccessor/member/proxy/test_terms.py::test_an_acknowledgement_counts_only_once_the_node_has_read_it",
-    ),
-    Change(
         "the replica for local reads takes a deposed leader's entries",
         "dbaccessor.member.replica.log_tail:LogTail.read",
         """
@@ -71,8 +59,8 @@ def changed(self, term, last):
     ),
     Change(
         "a local read counts the leader for an entry that it has not stored",
-        "dbaccessor.dqlite.raft.read_index:Indexes._report_in_term",
-        "lambda self: original(self)._replace(needed=self._sent, commit=self._sent)",
+        "dbaccessor.dqlite.raft.read_index:Indexes.report",
+        "lambda self, term: original(self, term)._replace(needed=self._sent, commit=self._sent)",
         "tests/unit/dbaccessor/client/local_reads/test_proof.py::test_with_one_member_down_a_read_shows_a_write_as_soon_as_the_leader_has_stored_it",
     ),
     Change(

@@ -12,13 +12,6 @@ CHANGES = (
         f"{_TESTS}::test_new_leader_changes_nothing_before_it_has_committed_an_entry",
     ),
     Change(
-        "an unpatched leader wins another term between its commit and its change of members",
-        "dbaccessor.unpatched.raft_guards:RaftGuards.filter_outgoing",
-        "lambda self, pieces: protocol.join(raft_aliases.rewrite(pieces))",
-        "tests/unit/dbaccessor/unpatched/test_raft_guards.py"
-        "::test_no_vote_request_leaves_an_unpatched_node_during_its_change_of_members",
-    ),
-    Change(
         "a change of members counts as over when its caller gives up",
         "dbaccessor.member.leader.change_gate:ChangeGate.is_changing",
         "lambda self: self._proving",

@@ -59,22 +59,9 @@ def changed(connection, before, call, after, *more):
         f"{_LOCAL_READS}/test_replica_connection.py::test_a_cached_query_follows_a_view_without_a_table",
     ),
     Change(
-        "the replica's rows get the declared types of an earlier schema",
-        "dbaccessor.client.local_reads.replica_connection:ReplicaConnection._require_schema",
-        "lambda self, version: None",
-        "tests/functional/dbaccessor/client/local_reads/test_results.py::test_declared_types_match_the_rows_during_a_concurrent_migration",
-    ),
-    Change(
         "changes() counts the rows of another task",
         "dbaccessor.sql.counters:called_by",
         "lambda tokens: frozenset()",
         f"{_COUNTERS}::test_changes_counts_only_within_the_transaction",
-    ),
-    Change(
-        "a task gets the rowid of another task",
-        "dbaccessor.unpatched.sqlite_hooks:Hooks._forget_rowid",
-        "lambda self, db: None",
-        f"{_COUNTERS}::test_each_task_finds_only_its_own_rowid",
-        is_unpatched=True,
     ),
 )

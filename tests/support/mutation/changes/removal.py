@@ -43,6 +43,6 @@ CHANGES = (
         "controllerd keeps its old libdqlite after a refresh",
         "workload:_code_files",
         "lambda charm_dir: (file for file in original(charm_dir) if '.so' not in file.name)",
-        "tests/unit/charm/test_workload.py::test_a_library_with_the_same_name_and_other_content_requires_a_restart",
+        "tests/unit/charm/test_workload.py::test_changed_service_code_requires_a_restart",
     ),
 )

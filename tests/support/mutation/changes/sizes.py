@@ -7,20 +7,6 @@ _WORKAROUNDS = "dbaccessor.dqlite.workarounds"
 
 CHANGES = (
     Change(
-        "a runaway write fills the leader's memory",
-        "dbaccessor.unpatched.runaway:Guard.attach",
-        "lambda self, db, limit_bytes: None",
-        f"{_HOOKS}::test_a_runaway_write_is_rolled_back_as_soon_as_it_is_too_large",
-        is_unpatched=True,
-    ),
-    Change(
-        "after its first commit, a connection spills pages into the log",
-        "dbaccessor.unpatched.runaway:Guard._intercept",
-        "lambda self, log, *committed: 0 if committed else original(self, log)",
-        f"{_HOOKS}::test_a_runaway_write_is_rolled_back_as_soon_as_it_is_too_large",
-        is_unpatched=True,
-    ),
-    Change(
         "a database grows to the size at which libdqlite loses a page",
         "dbaccessor.dqlite.engine_guards:EngineGuards.apply_limits",
         "lambda self: self._c.dbaccessor_set_limits(1 << 30, 1 << 30, 1 << 40, 1 << 30, True)",
@@ -32,13 +18,6 @@ CHANGES = (
         "lambda: 1 << 30",
         "tests/functional/dbaccessor/dqlite/test_statement_limits.py"
         "::test_a_request_that_is_larger_than_the_limit_fails_and_keeps_the_connection",
-    ),
-    Change(
-        "a full database fails the check of its snapshot, so no member starts",
-        f"{_WORKAROUNDS}.size_limits:UNLIMITED_PRAGMA",
-        '"SELECT 1"',
-        "tests/functional/dbaccessor/cli/test_commands.py::test_a_file_above_the_size_limit_is_imported_with_a_warning",
-        is_unpatched=True,
     ),
     Change(
         "an import says nothing about a database that cannot grow",

@@ -11,7 +11,6 @@ import pytest
 import yaml
 
 from dbaccessor import status
-from dbaccessor.support import advisories
 from monitoring import relations
 from system import prometheus_server
 
@@ -133,11 +132,6 @@ SITUATIONS: dict[str, tuple[Series, set[str]]] = {
         {"HAControllerCertificateExpiresSoon"},
     ),
 }
-for version in ("1.18.0", "1.18.1", "1.18.2", "1.18.10"):
-    SITUATIONS[f"libdqlite {version}"] = (
-        HEALTHY | {f'ha_controller_info{{dqlite_version="{version}",instance="2"}}': 1},
-        {"HAControllerUnsafeLibdqlite"} if advisories.for_libdqlite(version) else set(),
-    )
 # Each alert that relies on the leader also fires without the leader's metrics.
 for situation in (
     "healthy",

@@ -206,36 +206,19 @@ def test_waiting_for_an_address_shows_since_reason_and_remedy():
     assert status_view.exit_code(parsed(**changes)) == 3
 
 
-def test_refused_configuration_dropped_members_and_unproven_library_are_not_hidden():
+def test_refused_configuration_and_dropped_members_are_not_hidden():
     conf = document()["conf"] | {"problem": "line 3 is torn", "db-unresolved": ["2"]}
 
-    shown = text(conf=conf, cluster=cluster(dropped=["1"]), **{"dqlite-proven": False})
+    shown = text(conf=conf, cluster=cluster(dropped=["1"]))
 
     assert has_facts(shown, "controller.conf", "rejected", "line 3 is torn")
     assert "dropped 1: keep their machines off" in shown
-    assert "not been tested with libdqlite 1.18.7" in shown
     assert "no address yet for controller 2" in shown
 
 
-def test_unpatched_library_is_named_only_if_the_member_says_so_and_status_stays_healthy():
-    assert "unpatched-libdqlite.md" in text(**{"dqlite-patched": False})
-    assert "unpatched" not in text(**{"dqlite-patched": True}) + text()
-    assert status_view.exit_code(parsed(**{"dqlite-patched": False})) == 0
-
-
-@pytest.mark.parametrize("version", ["1.18.0", "1.18.1"])
-def test_libdqlite_that_corrupts_data_is_reported_with_its_remedy(version):
-    _, problem, remedy, *_ = text(**{"dqlite-version": version}).splitlines()
-
-    assert has_facts(problem, "libdqlite", "can corrupt stored data")
-    assert has_facts(remedy, "to do", "reinstall")
-    assert "corrupt" not in text(**{"dqlite-version": "1.18.2"})
-
-
-def test_fallback_sqlite_is_reported_only_for_the_engine():
-    assert "lacks security fixes" in text(**{"dqlite-patched": True, "sqlite-version": "3.46.1"})
-    assert "fallback" not in text(**{"dqlite-patched": False, "sqlite-version": "3.46.1"})
-    assert "fallback" not in text(**{"dqlite-patched": True, "sqlite-version": "3.53.4"})
+def test_fallback_sqlite_is_reported():
+    assert "lacks security fixes" in text(**{"sqlite-version": "3.46.1"})
+    assert "fallback" not in text(**{"sqlite-version": "3.53.4"})
 
 
 def test_address_note_is_shown_and_status_stays_healthy():

@@ -38,17 +38,13 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     c = SimpleNamespace(
         dqlite_node_create=create, dqlite_node_errmsg=lambda _: words, dqlite_node_destroy=lambda _: None
     )
-    monkeypatch.setattr(native, "load", lambda: SimpleNamespace(ffi=ffi, c=c, pinned=False))
-    monkeypatch.setattr(node_handle, "_failures", [])
+    monkeypatch.setattr(native, "load", lambda: SimpleNamespace(ffi=ffi, c=c))
     return ids
 
 
-def test_failed_node_creation_raises_not_ready_and_is_never_repeated(tmp_path: Path, asked):
-    """With a distribution's library, the failure leaves this process's memory corrupt."""
+def test_failed_node_creation_raises_not_ready(tmp_path: Path, asked):
     with pytest.raises(errors.NotReady, match="no more requests"):
         node.last_entry(tmp_path, 100, "controller-0-100")
-    with pytest.raises(RuntimeError, match="new process.*no more requests"):
-        node.recover(tmp_path, 100, "controller-0-100")
 
     assert asked == [100]
 
@@ -69,8 +65,12 @@ def test_full_disk_raises_not_ready_before_the_library_is_called(tmp_path: Path,
 def test_a_node_whose_term_cannot_be_read_is_destroyed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     ffi, destroyed = cffi.FFI(), list[object]()
     ffi.cdef("typedef struct dqlite_node dqlite_node;")
-    c = SimpleNamespace(dqlite_node_create=lambda *_: 0, dqlite_node_destroy=destroyed.append)
-    monkeypatch.setattr(native, "load", lambda: SimpleNamespace(ffi=ffi, c=c, has=lambda _: False))
+    c = SimpleNamespace(
+        dqlite_node_create=lambda *_: 0,
+        dqlite_node_set_auto_recovery=lambda *_: 0,
+        dqlite_node_destroy=destroyed.append,
+    )
+    monkeypatch.setattr(native, "load", lambda: SimpleNamespace(ffi=ffi, c=c))
 
     def unreadable(_: Path) -> int:
         raise OSError(5, "Input/output error")
@@ -95,6 +95,6 @@ def test_a_node_is_made_without_auto_recovery(tmp_path: Path):
         return 0
 
     c = SimpleNamespace(dqlite_node_create=lambda *_: 0, dqlite_node_set_auto_recovery=set_auto_recovery)
-    node_handle.create(SimpleNamespace(ffi=ffi, c=c, has=lambda _: True), 100, "controller-0-100", tmp_path)
+    node_handle.create(SimpleNamespace(ffi=ffi, c=c), 100, "controller-0-100", tmp_path)
 
     assert told == [False]

@@ -116,14 +116,6 @@ def test_entries_that_a_new_leader_lacks_are_not_outstanding():
     assert not any(node.poll(at, LEADING) for at in (0, 60))
 
 
-@pytest.mark.parametrize(("voters", "expected"), [(3, Stall(10, 1, 5000)), (1, None)])
-def test_unpatched_leader_relies_on_its_messages_unless_it_is_the_only_voter(voters, expected):
-    node = Node()
-    view = ClusterView(ME, Probe(ME.name, VOTERS[:voters]))
-
-    assert [node.poll(at, view) for at in (0, 10)] == [None, expected]
-
-
 def test_follower_repeats_the_leaders_report_until_it_expires():
     node = Node()
     unanswered = ClusterView(ME, Probe(NAMES[1], VOTERS))

@@ -19,7 +19,6 @@ from dbaccessor.client.local_reads import freshness, shared_state
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.standalone.process.replica_lifecycle import find_obstacle
-from plugins import library_version
 
 
 @pytest.fixture
@@ -49,7 +48,7 @@ def test_idle_reader_releases_its_connection_to_the_leader(three, pair):
     assert pair.until_local(pair.value) == 0
 
 
-@pytest.mark.parametrize("within", ["autocommit", pytest.param("transaction", marks=library_version.patched)])
+@pytest.mark.parametrize("within", ["autocommit", "transaction"])
 def test_a_python_function_waits_until_its_member_knows_of_the_third_voter(pair, monkeypatch, within):
     pair.local.create_function("here", 0, lambda: 1)
     attachment = pair.local._session.reader._attachment

@@ -20,24 +20,18 @@ import sqlalchemy
 import dbaccessor
 from clusters.reader_pair import Pair
 from dbaccessor import dbapi
-from dbaccessor.client.local_reads import freshness, library
+from dbaccessor.client.local_reads import library
+from dbaccessor.client.local_reads.engine_sqlite import EngineSqlite
 from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.dqlite import native
 from dbaccessor.sql import statements
 from injection.interrupter import Interrupter
-from plugins import library_version
 from samples import random_queries, random_sql, releases
 
 NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 2500) "
 SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]
 SECONDS = float(os.environ.get("HA_CONTROLLER_CONTENT_SECONDS", "60"))
-
-
-@pytest.fixture
-def sqlite_class():
-    with contextlib.closing(library.chosen()(":memory:", 0, Guard())) as db:
-        return type(db)
 
 
 def outcome(db, sql, values=()):
@@ -151,20 +145,19 @@ def test_close_ends_a_half_read_query(pair, closed):
     assert not [link for link in Path("/proc/self/fd").iterdir() if pair.name in os.path.realpath(link)]
 
 
-@library_version.patched
 def test_opening_a_replica_in_a_node_process_runs_no_callback_that_would_discard_an_exception():
     native.load()
     tracer = Interrupter()
 
-    tracer.run(lambda: library.chosen()(":memory:", 0, Guard())).close()
+    tracer.run(lambda: library.connect(":memory:", 0, Guard())).close()
 
     files = {Path(point.file).name for point in tracer.passed}
-    assert files & {"engine_sqlite.py", "wal_guard.py"} == {"engine_sqlite.py"}
+    assert files & {"engine_sqlite.py", "udf_bindings.py"} == {"engine_sqlite.py"}
 
 
-def test_an_interrupted_stream_does_not_look_complete(pair, sqlite_class, monkeypatch):
+def test_an_interrupted_stream_does_not_look_complete(pair, monkeypatch):
     cursor = pair.until_local(lambda: pair.local.execute(f"{NUMBERS} SELECT i FROM n"))
-    monkeypatch.setattr(sqlite_class, "fetch", lambda *_: signal.raise_signal(signal.SIGINT))
+    monkeypatch.setattr(EngineSqlite, "fetch", lambda *_: signal.raise_signal(signal.SIGINT))
     with pytest.raises(KeyboardInterrupt):
         cursor.fetchall()
 
@@ -179,17 +172,15 @@ def test_an_interrupted_stream_does_not_look_complete(pair, sqlite_class, monkey
         ("PRAGMA max_page_count = 1; CREATE TABLE t (a)", "this machine's temporary"),
     ],
 )
-def test_a_query_that_is_too_costly_for_the_replica_spares_the_leader(pair, sqlite_class, monkeypatch, script, words):
+def test_a_query_that_is_too_costly_for_the_replica_spares_the_leader(pair, monkeypatch, script, words):
     with contextlib.closing(sqlite3.connect(":memory:")) as failing:
-        monkeypatch.setattr(sqlite_class, "start", lambda *_: failing.executescript(script))
+        monkeypatch.setattr(EngineSqlite, "start", lambda *_: failing.executescript(script))
 
         with pytest.raises(dbapi.DatabaseError, match=words):
             pair.until_local(pair.value)
 
 
-@pytest.mark.skipif(not library.reports_declared_types(), reason="only the engine reports declared types")
-def test_declared_types_follow_a_migration_without_a_request_to_the_leader(pair, monkeypatch):
-    monkeypatch.setattr("dbaccessor.client.local_reads.session._TYPES_STATEMENT", None)
+def test_declared_types_follow_a_migration(pair):
     query = statements.read("SELECT a, 1, * FROM t").with_types
 
     for declared in ("MONEY", "POINT(2)"):
@@ -199,24 +190,6 @@ def test_declared_types_follow_a_migration_without_a_request_to_the_leader(pair,
         result = pair.until_local(lambda: pair.local._session.run(query, ()))
 
         assert (result.returned.rows, result.declared_types) == (((5, 1, 5),) * 1500, (declared, "", declared))
-
-
-def test_declared_types_match_the_rows_during_a_concurrent_migration(pair, monkeypatch):
-    monkeypatch.setattr(library, "reports_declared_types", lambda: False)
-    session = pair.local._session
-    query = statements.read("SELECT a FROM t").with_types
-    read = session.reader.read
-
-    def migrate_and_read(database, local_query, moment):
-        pair.remote.executescript("DROP TABLE t; CREATE TABLE t (a MONEY); INSERT INTO t VALUES (5)")
-        pair.until_local(lambda: read(database, local_query._replace(schema_version=None), freshness.now()))
-        return read(database, local_query, moment)
-
-    assert pair.until_local(lambda: session.run(query, ())).declared_types == ("",)
-    monkeypatch.setattr(session.reader, "read", migrate_and_read)
-    result = session.run(query, ())
-
-    assert (result.returned.rows, result.declared_types) == (((5,),), ("MONEY",))
 
 
 def test_a_schema_that_this_sqlite_cannot_read_is_named(pair, monkeypatch, caplog):

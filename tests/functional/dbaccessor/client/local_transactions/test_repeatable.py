@@ -14,10 +14,7 @@ from dbaccessor import dbapi
 from dbaccessor.client.local_transactions import leader_requests, overlay
 from dbaccessor.client.sync.connection import SyncConnection
 from message_facts import has_facts
-from plugins import library_version
 from samples import releases
-
-pytestmark = library_version.patched
 
 NOW = "unixepoch('subsec')"
 STAYS = (

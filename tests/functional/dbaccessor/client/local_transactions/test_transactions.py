@@ -22,9 +22,6 @@ from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.local_transactions import leader_requests, overlay, overlays
 from dbaccessor.status import LocalReads
 from message_facts import has_facts, with_facts
-from plugins import library_version
-
-pytestmark = library_version.patched
 
 
 def save_pages(db):

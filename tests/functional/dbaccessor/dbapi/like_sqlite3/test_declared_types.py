@@ -8,9 +8,7 @@ import sqlite3
 import pytest
 
 import dbaccessor
-from dbaccessor.client.local_reads import library
 from dbaccessor.client.sync.connection import SyncConnection
-from plugins import library_version
 
 QUERIES = (
     "SELECT price, twice(price), * FROM t WHERE twice(twice(?)) ORDER BY name COLLATE backwards",
@@ -33,10 +31,7 @@ def member(tmp_path):
     dbaccessor.close_all()
 
 
-@pytest.mark.parametrize("asks_leader", [False, True])
-def test_a_query_with_a_function_in_python_converts_its_columns(member, monkeypatch, asks_leader):
-    if asks_leader:
-        monkeypatch.setattr(library, "reports_declared_types", lambda: False)
+def test_a_query_with_a_function_in_python_converts_its_columns(member, monkeypatch):
     monkeypatch.setitem(sqlite3.converters, "MONEY", lambda data: decimal.Decimal(data.decode()))
 
     def results(db):
@@ -52,7 +47,6 @@ def test_a_query_with_a_function_in_python_converts_its_columns(member, monkeypa
     assert ours == results(sqlite3.connect(":memory:", detect_types=sqlite3.PARSE_DECLTYPES))
 
 
-@library_version.returning
 def test_the_types_come_in_the_round_trip_of_the_statement(connect, monkeypatch):
     monkeypatch.setitem(sqlite3.converters, "MONEY", lambda data: decimal.Decimal(data.decode()))
     db = connect(detect_types=sqlite3.PARSE_DECLTYPES)

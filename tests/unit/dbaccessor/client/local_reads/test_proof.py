@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 import pytest
 
 from models.raft_model import Entry, read
 from models.replica_model import ReplicaWorld, read_locally
 
-ALL = range(100)
 
-
-def verdicts(seeds: Iterable[int], leaves_out: str = "", pinned: Container[int] = ()) -> Iterator[tuple[str, bool]]:
+def verdicts(seeds: Iterable[int], leaves_out: str = "") -> Iterator[tuple[str, bool]]:
     """Yield for each read its kind, and whether it saw all that was acknowledged or shown before it began."""
     for seed in seeds:
-        world = ReplicaWorld(seed, leaves_out=leaves_out, pinned=pinned)
+        world = ReplicaWorld(seed, leaves_out=leaves_out)
         readers: list[tuple[str, Iterator[bool | None]]] = []
         for _ in range(600):
             world.happen()
@@ -33,13 +31,12 @@ def verdicts(seeds: Iterable[int], leaves_out: str = "", pinned: Container[int] 
 
 
 def is_sound(seed: int, leaves_out: str) -> bool:
-    return all(is_fresh for _, is_fresh in verdicts([seed], leaves_out, ALL if leaves_out in ON_OUR_ENGINE else ()))
+    return all(is_fresh for _, is_fresh in verdicts([seed], leaves_out))
 
 
 @pytest.mark.properties
 def test_local_and_leader_reads_see_all_that_was_acknowledged_or_shown(tries: int):
-    engines = ALL, (), ALL[::2]  # All members run the engine, or none, or some.
-    found = [verdict for seed in range(tries) for verdict in verdicts([seed], pinned=engines[seed % 3])]
+    found = list(verdicts(range(tries)))
 
     assert {kind for kind, _ in found} == {"local", "leader"}
     assert len(found) > 10 * tries
@@ -49,19 +46,14 @@ def test_local_and_leader_reads_see_all_that_was_acknowledged_or_shown(tries: in
 # A step of the proof, and the first world in which a read without it is too old, or shows what a later one lacks.
 STEPS = {
     "waiting for the replica": 0,
-    "the acknowledgements": 0,
-    "the entries of earlier terms": 105,
-    "the voters' terms": 16,
-    "asking again": 103,
-    "the member's own term": 262,
-    "three voters": 28,
-    "the withdrawal": 14,
-    "a majority of followers": 16,
+    "the voters' terms": 14,
+    "asking again": 106,
+    "the member's own term": 30,
     "log matching": 0,
-    "matching before reading": 18,
+    "matching before reading": 127,
+    "the leader's own disk": 5,
+    "the log's end beside the commit index": 46,
 }
-ON_OUR_ENGINE = {"the leader's own disk": 5, "the log's end beside the commit index": 46}
-STEPS |= ON_OUR_ENGINE
 
 
 @pytest.mark.parametrize("leaves_out", STEPS)
@@ -76,25 +68,8 @@ def test_each_step_lists_the_first_seed_that_needs_it(leaves_out: str):
     assert next(seed for seed in range(5000) if not is_sound(seed, leaves_out)) == STEPS[leaves_out]
 
 
-@pytest.mark.parametrize(("leaves_out", "is_stale"), [("", False), ("that the node has read them", True)])
-def test_the_leader_shows_no_less_than_a_local_read_has_shown(leaves_out: str, is_stale: bool):
-    """Both followers have stored a write, but their acknowledgements still wait in the leader's sockets."""
-    world = ReplicaWorld(0, voters=3, leaves_out=leaves_out)
-    leader, own, other, *_ = world.members
-    leader.state, leader.term = "leader", 2
-    world.replicate(leader, Entry(2), own, other)
-    world.take_all(leader)
-    world.replicate(leader, Entry(2, write=1), own, other)
-    list(world.advance(own, 2, leader.commit))
-
-    list(read_locally(world, own, leader))
-
-    on_the_leader = {entry.write for entry in leader.log[: leader.commit]}
-    assert (not world.acknowledged <= on_the_leader) == is_stale
-
-
 def test_with_one_member_down_a_read_shows_a_write_as_soon_as_the_leader_has_stored_it():
-    world = ReplicaWorld(0, voters=3, pinned=ALL)
+    world = ReplicaWorld(0, voters=3)
     leader, own, *_ = world.members
     leader.state, leader.term = "leader", 2
     world.replicate(leader, Entry(2), own)

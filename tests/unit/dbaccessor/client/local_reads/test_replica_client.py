@@ -86,8 +86,8 @@ def test_a_voter_asks_only_the_leader(machine: Machine):
     assert list(machine.others) == [LEADER]
 
 
-def test_a_replica_behind_an_acknowledged_index_is_not_read(machine: Machine):
-    assert not machine.is_fresh(AT_TEN._replace(needed=11, followers=(2,)))
+def test_a_replica_behind_the_needed_index_is_not_read(machine: Machine):
+    assert not machine.is_fresh(AT_TEN._replace(needed=11))
     assert machine.is_fresh(), "the replica stays usable"
 
 

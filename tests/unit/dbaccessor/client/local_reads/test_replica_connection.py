@@ -23,7 +23,6 @@ from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.dqlite import library_file
 from dbaccessor.sql import statements
 from dbaccessor.sql.values import InvalidText
-from dbaccessor.unpatched.python_sqlite import PythonSqlite
 
 NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n) "
 
@@ -35,13 +34,12 @@ def writer(tmp_path: Path):
         yield db
 
 
-@pytest.fixture(params=["chosen", "python"])
-def connect(request, writer, tmp_path: Path):
-    """Opens the replica with these definitions. The chosen library is the engine's wherever that is built."""
-    sqlite = library.chosen() if request.param == "chosen" else PythonSqlite
+@pytest.fixture
+def connect(writer, tmp_path: Path):
+    """Opens the replica with these definitions."""
     with contextlib.ExitStack() as opened:
         yield lambda *defined: opened.enter_context(
-            contextlib.closing(ReplicaConnection(sqlite, tmp_path / "replica", defined))
+            contextlib.closing(ReplicaConnection(tmp_path / "replica", defined))
         )
 
 
@@ -143,7 +141,7 @@ from dbaccessor.client.local_reads.queries import LocalQuery
 from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 
 with gevent.Timeout(0.05, False):
-    connection = ReplicaConnection(library.chosen(), pathlib.Path(sys.argv[1]), ())
+    connection = ReplicaConnection(pathlib.Path(sys.argv[1]), ())
     connection.run(LocalQuery(statements.read(sys.argv[2]), (), timeout_seconds=20), release=lambda: None)
 """
 
@@ -199,7 +197,7 @@ def test_a_closed_result_frees_its_connection_and_does_not_look_complete(run):
 
 def test_a_result_in_a_reference_cycle_leaves_a_usable_connection(writer, tmp_path: Path):
     def leave_half_read():
-        connection = ReplicaConnection(library.chosen(), tmp_path / "replica", ())
+        connection = ReplicaConnection(tmp_path / "replica", ())
         query = statements.read(f"{NUMBERS} SELECT i FROM n")
         cycle = [connection.run(LocalQuery(query, (), timeout_seconds=30), release=lambda: idle.append(connection))]
         cycle.append(cycle)
@@ -302,10 +300,9 @@ def test_a_failed_definition_leaves_nothing_for_the_next_query(connect, value: s
     assert rows_of(connection, "SELECT added(a) FROM t") == ((1,),)
 
 
-@pytest.mark.skipif(library.chosen() is PythonSqlite, reason="only the engine has engine/src/local_query.c")
 def test_a_query_without_memory_leaves_the_unfinished_one_as_it_was(writer, tmp_path: Path):
     engine = ctypes.CDLL(library_file.path())
-    with contextlib.closing(library.chosen()(str(tmp_path / "replica"), 0, Guard())) as db:
+    with contextlib.closing(library.connect(str(tmp_path / "replica"), 0, Guard())) as db:
         db.start(statements.read(f"{NUMBERS} SELECT i FROM n CROSS JOIN t"), ())
         engine.sqlite3_hard_heap_limit64(ctypes.c_int64(400_000_000))
         try:

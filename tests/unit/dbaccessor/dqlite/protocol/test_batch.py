@@ -6,7 +6,6 @@ import pytest
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.connection import Connection
-from dbaccessor.dqlite.protocol.results import Result, Rows
 from fakes import fake_node
 from fakes.fake_node import END, SILENCE, FakeNode, Request, always, failure, hold, rows
 
@@ -14,63 +13,8 @@ WRITE, ASK = "INSERT INTO t SELECT value FROM json_each(?)", "SELECT n FROM t, j
 TOGETHER = f"BEGIN IMMEDIATE; {WRITE}"
 
 
-class OfEarlier:
-    """A node that binds parameters to a request's first statement. `begun` is its response to a separate BEGIN."""
-
-    def __init__(self, begun: bytes | None = None, written: bytes | None = None) -> None:
-        self.begun = begun or fake_node.result()
-        self.written = written or fake_node.result(0, 1)
-        self.inside = False
-
-    def __call__(self, asked: Request) -> object:
-        match asked.text:
-            case "BEGIN IMMEDIATE":
-                self.inside = self.begun == fake_node.result()
-                return self.begun
-            case text if text == TOGETHER:
-                return failure(errors.RANGE, "bind parameters")
-            case text if text == WRITE:
-                assert self.inside, "the write would persist even if BEGIN failed"
-                return self.written
-            case "COMMIT":
-                was, self.inside = self.inside, False
-                return fake_node.result() if was else failure(errors.ERROR, "no transaction is active")
-            case _:
-                return rows(7)
-
-
-def test_batch_falls_back_to_a_separate_begin_and_keeps_it():
-    async def play(node: FakeNode, connection: Connection) -> None:
-        for _ in range(2):
-            assert await connection.group(WRITE, ASK, "[]") == (Result(0, 1), Rows(("n",), ((7,),)))
-        said = [asked.text for asked in node.asked if asked.text.startswith(("BEGIN", "INSERT"))]
-        assert said == [TOGETHER, "BEGIN IMMEDIATE", WRITE, "BEGIN IMMEDIATE", WRITE]
-
-    hold(play, OfEarlier())
-
-
-def test_failed_separate_begin_sends_no_write():
-    async def play(node: FakeNode, connection: Connection) -> None:
-        with pytest.raises(errors.NotReady):
-            await connection.group(WRITE, ASK, "[]")
-        assert not [asked for asked in node.asked if asked.text == WRITE]
-
-    hold(play, OfEarlier(begun=failure(errors.BUSY, "database is locked")))
-
-
-def test_batch_with_wrong_parameters_is_refused_after_the_fallback():
-    async def play(node: FakeNode, connection: Connection) -> None:
-        for _ in range(2):
-            with pytest.raises(errors.Refused, match="bind parameters"):
-                await connection.group(WRITE, ASK, "[]")
-        assert [asked.text for asked in node.asked].count(TOGETHER) == 2
-        assert connection.usable
-
-    hold(play, OfEarlier(written=failure(errors.RANGE, "bind parameters")))
-
-
 def test_batch_written_outside_a_transaction_raises_indefinite():
-    """The transaction ended between BEGIN and the write, so the write may have persisted or not."""
+    """The transaction ended before COMMIT, so the write may have persisted or not."""
 
     async def play(node: FakeNode, connection: Connection) -> None:
         with pytest.raises(errors.Indefinite, match="no transaction is active"):
@@ -78,9 +22,10 @@ def test_batch_written_outside_a_transaction_raises_indefinite():
         assert not connection.usable
 
     def ended_between(asked: Request) -> object:
-        return failure(errors.ERROR, "no transaction is active") if asked.text == "COMMIT" else earlier(asked)
+        if asked.text == "COMMIT":
+            return failure(errors.ERROR, "no transaction is active")
+        return fake_node.result(0, 1) if asked.text == TOGETHER else rows(7)
 
-    earlier = OfEarlier()
     hold(play, ended_between)
 
 

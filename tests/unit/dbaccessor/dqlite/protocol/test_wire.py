@@ -87,10 +87,6 @@ SAID: dict[str, wire.Response] = {
 
 # Where the libraries differ.
 SAID_ONE_WAY: dict[str, dict[str, wire.Response]] = {
-    "1.18.0": {
-        "not authorized": Failure(1, "too many attached databases - max 0"),
-        "exec prepared": Failure(100, "rows yielded when none expected for EXEC request"),
-    },
     "1.18.7": {
         "not authorized": Failure(23, "not authorized"),
         "exec prepared": Failure(1, "rows yielded when none expected for EXEC request"),
@@ -127,8 +123,8 @@ def answer(name: str, library: str = LIBRARIES[-1]) -> bytes:
 each_library = pytest.mark.parametrize("library", LIBRARIES)
 
 
-def test_golden_data_has_two_libraries_and_every_response_is_checked():
-    assert LIBRARIES == ["1.18.0", "1.18.7"]
+def test_every_golden_response_is_checked():
+    assert LIBRARIES == ["1.18.7"]
     for library in LIBRARIES:
         assert list(ANSWERS[library]) == STEPS
         checked = {*SAID, *SAID_ONE_WAY[library], *NOT_UNDERSTOOD}

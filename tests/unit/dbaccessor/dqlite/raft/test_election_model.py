@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import struct
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,23 +10,12 @@ from pathlib import Path
 import pytest
 
 import models
-from samples import raft_messages
 
 pytestmark = pytest.mark.needs("spin", "gcc")
 
 MODELS = Path(models.__file__).parent
 IDS = (1, 2, 3)
-
-
-def ids_after_a_proxy() -> list[int]:
-    """Return the ids that the real code puts into the nodes' vote requests, as the small numbers of the model."""
-    small = {dqlite_id: dqlite_id for dqlite_id in IDS}
-    found = []
-    for dqlite_id in IDS:
-        request = raft_messages.opening(dqlite_id) + raft_messages.request_vote(2, pre=False, candidate=dqlite_id)
-        _term, candidate, *_ = struct.unpack("<5Q", raft_messages.with_aliases(request)[-40:])
-        found.append(small.setdefault(candidate, len(small) + 1))
-    return found
+ALIASES = (4, 5, 6)
 
 
 def verify(folder: Path, model: str, **settings: int) -> str:
@@ -60,7 +48,7 @@ def assert_complete_and_safe(report: str) -> None:
 
 @pytest.mark.parametrize("last_term", [2, pytest.param(3, marks=pytest.mark.long)])
 def test_no_term_has_two_leaders(tmp_path: Path, last_term: int):
-    assert_complete_and_safe(search(tmp_path, ids_after_a_proxy(), last_term))
+    assert_complete_and_safe(search(tmp_path, ALIASES, last_term))
 
 
 def test_without_aliases_a_handover_gives_a_term_two_leaders(tmp_path: Path):

@@ -22,11 +22,10 @@ SAID = st.one_of(
     st.builds(lambda t: (raft_messages.request_vote_result(t), []), TERMS),
     st.builds(lambda t: (raft_messages.timeout_now(t), []), TERMS),
     st.builds(
-        lambda t, c, d, unused: (raft_messages.install_snapshot(t, b"c" * 8 * c, b"\1" * d, unused), [(t, True)]),
+        lambda t, c, d: (raft_messages.install_snapshot(t, b"c" * 8 * c, b"\1" * d), [(t, True)]),
         TERMS,
         st.integers(0, 40),
         st.integers(0, 3000),
-        st.sampled_from([b"", b"\7" * 8]),
     ),
 )
 

@@ -23,9 +23,9 @@ def log(snapshot_index: int, state_mib: int, segments: int, entries: int = 8) ->
     ("sizes", "pace"),
     [
         (Sizes(), Pace(1024, 8192)),
-        (log(9000, 32, 10, entries=1000), Pace(1024, 8192)),
+        (log(9000, 32, 10, entries=1000), Pace(2048, 8192)),
         (log(0, 1024, 0), Pace(6144, 8192)),
-        (log(0, 32, 3), Pace(1024, 8192)),
+        (log(0, 32, 3), Pace(2048, 8192)),
         (log(0, 32, 4), Pace(32, 8192)),
         (log(800, 32, 104), Pace(32, 128)),
         (log(800, 1024, 131), Pace(6144, 8192)),
@@ -43,12 +43,11 @@ def test_a_small_state_keeps_a_short_log(state_mib: int, kept_mib: int):
     assert choose(sizes, 0).trailing == kept_mib
 
 
-def test_the_pinned_engine_waits_for_bytes_where_another_counts_entries():
+def test_large_state_reaches_the_byte_threshold_before_the_entry_threshold():
     almost_due = log(0, 300, 9, entries=500)
 
-    assert choose(almost_due, 0).threshold == 2400
-    assert choose(almost_due, 0, pinned=True).threshold == 6144
-    assert choose(log(0, 300, 10, entries=500), 0, pinned=True).threshold == 5000
+    assert choose(almost_due, 0).threshold == 6144
+    assert choose(log(0, 300, 10, entries=500), 0).threshold == 5000
 
 
 def test_a_snapshot_that_is_late_by_an_open_segment_keeps_the_log_since_the_previous_one():
@@ -56,7 +55,7 @@ def test_a_snapshot_that_is_late_by_an_open_segment_keeps_the_log_since_the_prev
 
 
 def test_members_take_their_snapshots_at_different_sizes():
-    assert [choose(log(0, 32, 5), spread).threshold for spread in (0, 0.99)] == [40, 1277]
+    assert [choose(log(0, 32, 5), spread).threshold for spread in (0, 0.99)] == [40, 2554]
 
 
 def test_members_that_are_due_with_one_segment_spread_over_the_next_and_no_further():
@@ -65,14 +64,14 @@ def test_members_that_are_due_with_one_segment_spread_over_the_next_and_no_furth
 
 
 def test_no_second_snapshot_is_due_while_one_is_written():
-    assert choose(dataclasses.replace(log(800, 32, 104), writing_index=835), 0) == Pace(1024, 131)
+    assert choose(dataclasses.replace(log(800, 32, 104), writing_index=835), 0) == Pace(2048, 131)
 
 
 @given(st.integers(0, 300), st.integers(1, 2000), st.integers(0, 4096), st.floats(0, 1), st.data())
 def test_log_always_reaches_back_to_the_previous_snapshot(segments, entries, state_mib, spread, data):
     sizes = log(data.draw(st.integers(0, segments * entries + 100)), state_mib, segments, entries)
 
-    pace = choose(sizes, spread, pinned=data.draw(st.booleans()))
+    pace = choose(sizes, spread)
 
     assert 0 < pace.threshold <= pace.trailing <= 8192
     assert pace.threshold < 8192

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.dqlite.node_guards import Read
+from dbaccessor.dqlite.engine_guards import Read
 from dbaccessor.dqlite.workarounds.wal_watch import HUGE_FRAMES, LONG_FRAMES, WalWatch
 from fakes import jumping_loop
 

@@ -16,7 +16,7 @@ from unittest import mock
 import pytest
 
 from dbaccessor import timing
-from dbaccessor.dqlite import local_node, native
+from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.dqlite.raft.log_comparison import TERMS_OF_A_START
 from dbaccessor.dqlite.workarounds import new_term
@@ -279,15 +279,6 @@ def test_next_leader_has_the_newest_log_and_is_deterministic():
 
 def test_log_end_keeps_the_wire_name_of_earlier_versions():
     assert b'"bereft-at":{"term":3,"index":11}' in handshake.encode(leaderless()())
-
-
-def test_fast_election_is_enabled_with_each_proven_libdqlite():
-    assert fast_election.create_if_supported(Any, native.load()) is not None
-
-
-def test_fast_election_is_disabled_and_logged_with_an_unproven_libdqlite(caplog: pytest.LogCaptureFixture):
-    assert fast_election.create_if_supported(Any, SimpleNamespace(proven=False, version="1.19.0")) is None
-    assert "libdqlite 1.19.0 is untested" in caplog.text
 
 
 # Where the log of a node ends, whose leader is gone.

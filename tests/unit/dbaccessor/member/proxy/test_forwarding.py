@@ -20,7 +20,6 @@ from dbaccessor.member.proxy import revocation
 from dbaccessor.network import handshake
 from dbaccessor.network.dial import Conversation
 from dbaccessor.network.handshake import Answer
-from dbaccessor.unpatched.raft_guards import RaftGuards
 from fakes import fake_node
 from samples import raft_messages
 
@@ -262,18 +261,3 @@ def test_new_certificates_serve_new_connections_and_old_connections_stay_open(pa
 def received(stream: socket.socket, count: int) -> bytes:
     with stream.makefile("rb") as file:
         return file.read(count)
-
-
-@pytest.mark.parametrize("unpatched", ["voter", "candidate", "neither"])
-def test_vote_request_gets_an_alias_only_if_one_side_lacks_the_patches(pair, tmp_path, unpatched):
-    sides = {"candidate": pair[0].raft_dialer, "voter": pair[1].proxy}
-    if unpatched in sides:
-        sides[unpatched]._guards = RaftGuards(tmp_path, bool, is_proven=True)
-    near, far = connect(*pair)
-    alias = 8 + 2**63 * (unpatched in sides)
-    wanted = raft_messages.opening(8) + raft_messages.request_vote(3, pre=False, candidate=alias)
-
-    with near, far:
-        near.sendall(raft_messages.opening(8) + raft_messages.request_vote(3, pre=False, candidate=8))
-
-        assert received(far, len(wanted)) == wanted

@@ -17,7 +17,6 @@ from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.member.replica import wal_file, wal_index
 from dbaccessor.member.replica.wal_file import PAGE_BYTES, WalFile
 from dbaccessor.sql import statements
-from dbaccessor.unpatched.python_sqlite import PythonSqlite
 
 _STATE = "SELECT count(*), total(length(a)) FROM t"
 
@@ -53,9 +52,15 @@ class Source:
         return {number: page for number, page in self._pages.items() if before.get(number) != page}
 
 
+def connect_with_python(uri: str, busy_seconds: float, _guard: object) -> SimpleNamespace:
+    db = sqlite3.connect(uri, busy_seconds, isolation_level=None, uri=True)
+    return SimpleNamespace(query=lambda sql: db.execute(sql).fetchall(), close=db.close)
+
+
 @pytest.fixture
 def source(tmp_path: Path, monkeypatch):
-    monkeypatch.setattr(library, "chosen", lambda: PythonSqlite)  # The readers of these tests use that library.
+    # The readers use Python's SQLite. Within one process, only the same library sees their locks.
+    monkeypatch.setattr(library, "connect", connect_with_python)
     source = Source(tmp_path)
     with contextlib.closing(source.db), contextlib.closing(source.replica):
         yield source
@@ -87,7 +92,7 @@ def test_an_open_query_keeps_its_state_and_only_delays_the_checkpoint(source: So
 def test_the_writer_sees_the_locks_of_a_local_read_in_its_own_process(tmp_path: Path):
     source = Source(tmp_path)
     source.write(f"INSERT INTO t SELECT zeroblob(1500) FROM json_each('{[0] * 2000}')")
-    reader = ReplicaConnection(library.chosen(), source.path, ())
+    reader = ReplicaConnection(source.path, ())
     with contextlib.closing(source.db), contextlib.closing(source.replica), contextlib.closing(reader):
         rows = reader.run(LocalQuery(statements.read("SELECT a FROM t"), (), timeout_seconds=30), release=lambda: None)
         source.write("UPDATE t SET a = randomblob(1500)")
