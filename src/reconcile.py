@@ -15,6 +15,7 @@ import controller_conf
 import dbaccessor
 import hook_facts
 import lxd_options
+import old_release
 import paths
 import publish
 import rendering
@@ -67,7 +68,11 @@ class Reconciler:
             self.status.add(storage_status)
             return
         facts = self._take_over_old_data(facts)
-        restart_due = self._install_controllerd(facts)
+        try:
+            restart_due = self._install_controllerd(facts)
+        except old_release.StillRunning as error:
+            self.status.add(ops.BlockedStatus(str(error)))
+            return
         self._apply_options(facts)
 
         databases.write_grants(self._charm, facts, self.status)

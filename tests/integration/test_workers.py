@@ -99,14 +99,14 @@ def test_a_manifold_keeps_root_after_a_refresh_a_restore_and_on_a_new_unit(deplo
     app.deploy(3, charm_files.released(app.charm, tmp_path, BEFORE_SANDBOXES))
     releases.unpack(releases.COMMITS["0.4.0"], tmp_path, "docs/how-to")  # That page's program also runs on 0.3.0.
     page_file = tmp_path / "docs/how-to/write-a-manifold.md"
+    # The two versions have no import path for `Model` in common.
+    page_file.write_text(page_file.read_text().replace("from controller.models.model import Model", "Model = object"))
     install(
         app,
         wheel_files.census(tmp_path, at_import=NEEDS_ROOT, at_start=NEEDS_ROOT, page_file=page_file),
     )
-    before = app.started_at()
 
-    app.juju.refresh(APP, path=app.charm)
-    app.wait_for_restarts(before)
+    app.refresh_with_full_stop()
     wait_for_sandboxes(app, 3, are_on=False)
     next_row(app)
     app.check_rows()

@@ -117,7 +117,7 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "dbaccessor.conf",
         "dbaccessor.epoch",
         "dbaccessor.errors",
-        "dbaccessor.support.advisories",
+        "dbaccessor.support.compatible_versions",
         "dbaccessor.support.files",
         "dbaccessor.support.majority",
         "dbaccessor.support.natural_order",
@@ -172,7 +172,6 @@ def test_each_workaround_names_its_versions_its_test_and_its_removal_condition()
     for name in [
         *below("dbaccessor.dqlite.workarounds")[1:],
         "dbaccessor.sql.column_types",
-        "dbaccessor.sql.wide_rows",
     ]:
         *_, versions, test, end = ast.get_docstring(ast.parse(modules()[name].read_text())).splitlines()
 

@@ -6,19 +6,17 @@ import contextlib
 import socket
 
 from dbaccessor.network import dial, handshake, lookup
-from dbaccessor.network.dial import Caller, Dialer, DialError, RefusedByPeer
-from dbaccessor.network.handshake import Answer, Hello, Purpose
+from dbaccessor.network.dial import Caller, Dialer, DialError, RefusedByPeer, Unsupported
+from dbaccessor.network.handshake import Hello, Purpose
 from dbaccessor.network.lookup import Endpoint
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.identity import controller_of
 
 
-def open_socket(
-    dialer: Dialer, caller: Caller, name: str, purpose: Purpose, token: int = 0, is_extra: bool = False
-) -> socket.socket:
+def open_socket(dialer: Dialer, caller: Caller, name: str, purpose: Purpose, is_extra: bool = False) -> socket.socket:
     """Return a socket to the node `name`, whose controller has accepted `purpose`. Raises DialError."""
     address = dialer.address_of(name)
-    hello = caller.hello(purpose, target=name, token=token, is_extra=is_extra)
+    hello = caller.hello(purpose, target=name, is_extra=is_extra)
     try:
         targets = lookup.resolve_blocking(
             address, dialer.book.port, dialer.lookup_seconds, local_only=dialer.local_only
@@ -27,14 +25,14 @@ def open_socket(
             with contextlib.suppress(OSError, EOFError):
                 return _open(dialer, endpoint, hello)
         return _open(dialer, targets[-1], hello)
-    except RefusedByPeer as error:
-        raise RefusedByPeer(f"{name} at {address}: {error}", error.answer) from None
+    except (RefusedByPeer, Unsupported):
+        raise
     except (OSError, EOFError, BadCredentials) as error:
         raise DialError(f"{name} at {address}: {dial.describe(error)}") from error
 
 
 def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
-    stream = None
+    stream = peer = None
     try:
         stream = socket.create_connection(endpoint.pair, dialer.timing.connect_seconds)
         dial.prepare(stream)
@@ -43,12 +41,11 @@ def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:
         if dialer.keyring is not None:
             contexts = dialer.keyring.current()
             stream = contexts.client.wrap_socket(stream)
-            handshake.check_peer(contexts.identify(stream), controller_of(hello.target))
+            peer = contexts.identify(stream)
+            handshake.check_peer(peer, controller_of(hello.target))
         stream.sendall(dialer.encode(hello))
         length = handshake.body_length(read_exactly(stream, handshake.HEADER.size))
-        answer = handshake.decode(Answer, read_exactly(stream, length))
-        if not answer.accepted:
-            raise RefusedByPeer(f"it rejected the connection: {answer.reason}", answer)
+        dialer.check_answer(hello, read_exactly(stream, length), stream, peer)
     except BaseException:
         endpoint.avoid()
         if stream is not None:

@@ -8,20 +8,15 @@ most 64 KiB is buffered in each direction.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import fcntl
-import functools
 import math
-import select
 import socket
 import ssl
-import termios
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 
 from dbaccessor.dqlite.protocol.unanswered import Activity, PendingResponses
-from dbaccessor.dqlite.workarounds import draining
 from dbaccessor.network.tls_stream import NOT_NOW, Socket, Stream, forget_failure
+from dbaccessor.support import transports
 
 _CHUNK_BYTES = 64 * 1024
 # A TLS read returns at most one record. A chunk is larger, so a read leaves no decrypted bytes behind.
@@ -139,15 +134,6 @@ class Pump:
         """Return whether the other controller's data is waiting because the local side is not accepting it."""
         return self._ways[0].blocked_since is not None
 
-    def has_delivered_all(self) -> bool:
-        """Return whether the local side has read everything that has arrived, or False if that is unknown."""
-        direction = self._ways[0]
-        if direction.pending or direction.stopped or not _can_count_unread() or _has_unread(self.inner):
-            return False
-        poller = select.poll()  # Closing discards unread data, so check for a closed socket last.
-        poller.register(self.inner, select.POLLRDHUP)
-        return not poller.poll(0)
-
     def idle_seconds(self) -> float:
         """Return how long a client has been silent with no request pending, or 0 if the other side is not a client.
 
@@ -170,11 +156,8 @@ class Pump:
             for direction in self._ways:
                 direction.stop()
             if self.node:
-                # Do not use `close`: if a client left during a response, the node would never release the query's
-                # locks.
-                draining.leave_socket(self.inner)
-            else:
-                self.inner.close()
+                transports.stop_sending(self.inner.fileno())  # A forked child's copy must not keep the node's locks.
+            self.inner.close()
             if not closed_locally:
                 self.outer.close()
         if closed_locally:
@@ -189,20 +172,6 @@ class Pump:
     def _end(self, *, inside: bool) -> None:
         if not self._finished.done():
             self._finished.set_result(inside)
-
-
-def _has_unread(stream: socket.socket) -> bool:
-    return any(fcntl.ioctl(stream, termios.TIOCOUTQ, bytes(4)))
-
-
-@functools.cache
-def _can_count_unread() -> bool:
-    """Return whether `_has_unread` works. A sandboxed kernel may always report 0."""
-    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
-        ours, _theirs = map(stack.enter_context, socket.socketpair())
-        ours.send(b"?")
-        return _has_unread(ours)
-    return False
 
 
 @dataclass(eq=False)

@@ -10,9 +10,7 @@ import pytest
 import dbaccessor
 from dbaccessor import dbapi
 from dbaccessor.client.sync.connection import SyncConnection
-from dbaccessor.dqlite import native
 from dbaccessor.dqlite.protocol.connection import Connection
-from plugins import library_version
 
 WIDE = [f"{'w' * 200}{n}" for n in range(30)]
 
@@ -79,6 +77,19 @@ def test_names_match_values_with_a_migration_before_each_request(db, read, monke
         assert list(row) in shapes
 
 
+def test_a_wildcard_takes_as_many_round_trips_as_named_columns(db, read, monkeypatch):
+    shape(db, ["column_a", "column_b"])
+    requests = []
+    before_each_request(monkeypatch, b"FROM t AS counted", lambda: requests.append(None))
+
+    def count_round_trips(columns):
+        requests.clear()
+        assert read(f"SELECT {columns} FROM t AS counted") == ("column_a", "column_b")
+        return len(requests)
+
+    assert count_round_trips("*") == count_round_trips("column_a, column_b") == 1
+
+
 def test_a_reader_does_not_wait_for_an_open_migration(db, read):
     shape(db, ["a", "b"])
 
@@ -95,7 +106,6 @@ def test_a_view_without_a_table_is_never_stale(db, read):
         assert read("SELECT n FROM v") == (n,)
 
 
-@library_version.returning
 def test_a_write_is_compiled_with_the_newest_schema(db, tasks):
     run, database = tasks
     shape(db, "a")
@@ -109,11 +119,11 @@ def test_a_write_is_compiled_with_the_newest_schema(db, tasks):
 
 
 @pytest.mark.parametrize(
-    "sql", ["SELECT * FROM missing", "SELECT *, json(a) FROM t", f"SELECT *{', 1' * 500} FROM t"], ids=len
+    "sql", ["SELECT * FROM missing", "SELECT *, json(a) FROM t", f"SELECT *{', 1' * 2000} FROM t"], ids=len
 )
 def test_a_refused_query_leaves_no_old_state_on_its_connection(db, sql):
     shape(db, "a")
-    with pytest.raises(dbapi.DatabaseError, match=r"no such table|malformed JSON|501 columns"):
+    with pytest.raises(dbapi.DatabaseError, match=r"no such table|malformed JSON|too many columns"):
         db.execute(sql)
 
     db.execute("UPDATE t SET a = 'new'")
@@ -129,8 +139,7 @@ def test_a_plain_read_refreshes_the_schema_in_its_own_round_trip(db, monkeypatch
 
     db.execute("SELECT a FROM t")
 
-    # The engine needs no request for that.
-    assert [b"FROM t" in data for data in sent if b"sqlite_schema" in data] == ([] if native.load().pinned else [True])
+    assert not [data for data in sent if b"sqlite_schema" in data]
 
 
 def test_each_value_goes_to_the_converter_of_its_own_type(db, empty, monkeypatch):

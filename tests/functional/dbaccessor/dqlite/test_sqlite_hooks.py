@@ -9,18 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from clusters import dqlite_nodes
-from clusters.dqlite_nodes import Cluster, InProcess, Processes, until
+from clusters.dqlite_nodes import Cluster, InProcess, Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.dqlite import native
-from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.raft import disk_log
-from dbaccessor.dqlite.workarounds import interrupts, size_limits
-from dbaccessor.unpatched import abandoned_statements
-from plugins import library_version
-from plugins.library_version import unpatched
+from dbaccessor.dqlite.workarounds import size_limits
 
 TABLE = "CREATE TABLE t (n INTEGER NOT NULL PRIMARY KEY, b BLOB)"
 # Each request is the number of a row, and its size in bytes.
@@ -90,8 +85,7 @@ def test_a_commit_after_a_large_partial_rollback_is_in_the_log(one: Processes):
 
 @pytest.fixture
 def limited(nodes: InProcess, monkeypatch: pytest.MonkeyPatch) -> InProcess:
-    """A node in this process, on which a transaction may change 8 MiB. Its clients have tokens, as real ones do."""
-    monkeypatch.setattr(dqlite_nodes, "Connection", lambda *a, **k: Connection(*a, **k, token=interrupts.new_token()))
+    """A node in this process, on which a transaction may change 8 MiB."""
     monkeypatch.setattr(size_limits, "commit_bytes", 8 * MIB)
     nodes.found()
     return nodes
@@ -173,7 +167,6 @@ def test_open_connection_picks_up_a_raised_limit(limited: InProcess, monkeypatch
     play(limited, story)
 
 
-@library_version.large_temporary_tables
 def test_a_temporary_table_goes_to_disk_and_does_not_count(limited: InProcess):
     async def story(database: Database) -> None:
         async with database.transaction() as tx:
@@ -229,71 +222,3 @@ def test_emptying_a_table_is_a_small_transaction(limited: InProcess, statement: 
         assert int(free_pages) * 4096 > size_limits.commit_bytes
 
     play(limited, story)
-
-
-async def reader(cluster: Cluster, token: int) -> Connection:
-    await cluster.wait_for_leader()
-    connection = Connection(*await cluster.streams(0), deadline_seconds=30, token=token)
-    await connection.open_database("data")
-    await connection.allow_interrupts()
-    return connection
-
-
-@unpatched
-def test_an_interrupt_reaches_a_query_that_begins_later_and_no_other_connection(nodes: InProcess):
-    # Many seconds of work, and not endless: if this test fails, the node must still stop.
-    slow = "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT ?) SELECT count(*) FROM c"
-
-    async def story() -> None:
-        token = interrupts.new_token()
-        async with await reader(nodes, token) as given_up, await reader(nodes, interrupts.new_token()) as other:
-            interrupts.abandon(token, asyncio.get_running_loop())
-
-            with pytest.raises(errors.NotReady, match="interrupted"):
-                await given_up.query(slow, (100_000_000,))
-
-            assert (await other.query(slow, (500_000,))).rows == ((500_000,),)
-
-        async def is_forgotten() -> bool:
-            return token not in abandoned_statements._open
-
-        await until(is_forgotten, "the end of the node's connection")
-
-    nodes.found()
-    asyncio.run(story())
-
-
-@unpatched
-def test_a_writer_that_is_being_interrupted_cannot_commit(nodes: InProcess, monkeypatch: pytest.MonkeyPatch):
-    """The node would abort if the interrupt reached the checkpoint that follows a commit."""
-    monkeypatch.setattr(abandoned_statements, "WRITER_GRACE_REPEATS", 0)
-
-    async def story(database: Database) -> None:
-        token = interrupts.new_token()
-        async with Connection(*await nodes.streams(0), deadline_seconds=30, token=token) as writer:
-            await writer.open_database(database.name)
-            await writer.allow_interrupts(writes=True)
-            await writer.execute("BEGIN IMMEDIATE")
-            await writer.execute("INSERT INTO t VALUES (1, NULL)")
-            abandoned_statements.interrupt(token, asyncio.get_running_loop(), repeats=1)
-
-            with pytest.raises(errors.Refused):
-                await writer.execute("COMMIT")
-
-        await insert(database, 2, size=1)
-        assert await numbers(database) == [2]
-
-    nodes.found()
-    play(nodes, story)
-
-
-def test_node_without_sqlite_hooks_still_answers_reads(tmp_path: Path):
-    """An older leader has no hooks, which happens during a refresh."""
-
-    async def story(cluster: Processes) -> None:
-        await cluster.grow()
-        async with await reader(cluster, interrupts.new_token()) as connection:
-            assert (await connection.query("SELECT 7")).rows == ((7,),)
-
-    with contextlib.closing(Processes(tmp_path, 1, guarded=False)) as cluster:
-        asyncio.run(story(cluster))

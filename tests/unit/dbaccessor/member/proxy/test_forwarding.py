@@ -20,7 +20,6 @@ from dbaccessor.member.proxy import revocation
 from dbaccessor.network import handshake
 from dbaccessor.network.dial import Conversation
 from dbaccessor.network.handshake import Answer
-from dbaccessor.unpatched.raft_guards import RaftGuards
 from fakes import fake_node
 from samples import raft_messages
 
@@ -85,7 +84,7 @@ def admitted_client(pair):
             yield client, far
 
 
-def test_client_that_reads_nothing_is_disconnected_and_the_node_drained(pair, monkeypatch, caplog):
+def test_client_that_reads_nothing_is_disconnected(pair, monkeypatch, caplog):
     monkeypatch.setattr(revocation, "STUCK_SECONDS", 0.4)
     with admitted_client(pair) as (_, far):
         far.settimeout(0.2)
@@ -93,10 +92,8 @@ def test_client_that_reads_nothing_is_disconnected_and_the_node_drained(pair, mo
             while True:
                 far.sendall(bytes(1 << 20))
         wait_for_log(caplog, "it has not read any of a response for 0.4 s")
-        # The node can say all that it has, and is told that nothing more is asked.
-        far.settimeout(5)
-        far.sendall(bytes(MEGABYTES))
-        assert far.recv(1) == b""
+        with pytest.raises(ConnectionError):
+            far.sendall(bytes(MEGABYTES))
 
 
 def test_idle_client_is_disconnected(pair, monkeypatch, caplog):
@@ -189,23 +186,6 @@ def test_a_client_connection_under_tls_reaches_the_node(pair):
     assert asyncio.run(talk()) == b"olleh"
 
 
-def test_node_can_finish_a_response_after_its_client_left(pair):
-    zero, one = pair
-
-    async def leave() -> socket.socket:
-        reader, writer = await zero.dialer.open_client(one.name)
-        inside, _ = await asyncio.to_thread(one.node.accept)
-        await asyncio.to_thread(inside.sendall, b"first part")
-        await reader.readexactly(10)
-        writer.transport.abort()
-        return inside
-
-    with asyncio.run(leave()) as inside:
-        inside.settimeout(10)
-        assert inside.recv(10) == b""  # Nothing more will be asked,
-        inside.sendall(bytes(MEGABYTES))  # and the rest of the answer is still taken.
-
-
 def test_conversation_reuses_its_connection(pair):
     zero, one = pair
 
@@ -262,18 +242,3 @@ def test_new_certificates_serve_new_connections_and_old_connections_stay_open(pa
 def received(stream: socket.socket, count: int) -> bytes:
     with stream.makefile("rb") as file:
         return file.read(count)
-
-
-@pytest.mark.parametrize("unpatched", ["voter", "candidate", "neither"])
-def test_vote_request_gets_an_alias_only_if_one_side_lacks_the_patches(pair, tmp_path, unpatched):
-    sides = {"candidate": pair[0].raft_dialer, "voter": pair[1].proxy}
-    if unpatched in sides:
-        sides[unpatched]._guards = RaftGuards(tmp_path, bool, is_proven=True)
-    near, far = connect(*pair)
-    alias = 8 + 2**63 * (unpatched in sides)
-    wanted = raft_messages.opening(8) + raft_messages.request_vote(3, pre=False, candidate=alias)
-
-    with near, far:
-        near.sendall(raft_messages.opening(8) + raft_messages.request_vote(3, pre=False, candidate=8))
-
-        assert received(far, len(wanted)) == wanted
