@@ -82,7 +82,8 @@ def _with_request(job: JobId, definition: Definition, record: Record, request: R
             return record
     if record.request is not None and record.request.slot != request.slot:
         raise errors.Refused(f"another run of job {job.name} has already been requested: try again once it has started")
-    return replace(record, request=record.request or request, is_requested=True, request_id=request.id)
+    ends_backoff = not definition.is_scheduled
+    return replace(record, request=record.request or request, is_requested=ends_backoff, request_id=request.id)
 
 
 def _check_slot(job: JobId, definition: Definition, slot: float, *, now: float, is_recorded: bool) -> None:

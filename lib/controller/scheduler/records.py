@@ -151,7 +151,7 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
     The operator's commands:
 
     - `is_paused`, `move` and `request`: the effects of `pause-job`, `move-job` and `run-job`
-    - `is_requested`: whether a run was requested. A record stored by 0.4.0 has no `request`
+    - `is_requested`: ends the backoff of a job without a schedule. In a record stored by 0.4.0, it replaces `request`
     - `request_id`: the id of the last `run-job` or `move-job`, by which a repetition of the command is recognized
 
     The runs:
