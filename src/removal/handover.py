@@ -20,7 +20,7 @@ import db_cluster
 import hook_facts
 import paths
 import unit_status
-from backup import archives
+from backup import archives, names
 from controller.unit import hold
 from jobs import runs
 from removal import last_copy
@@ -86,11 +86,15 @@ def hand_over_backups(charm: ops.CharmBase, relation: ops.Relation | None) -> st
     if not (files := archives.local_files()):
         return None
     # Imported lazily because it loads asyncio and the TLS code, which other hooks don't need.
-    from removal import backups
+    from controller.unit import backup_handover
 
     charm.unit.status = ops.MaintenanceStatus("copying this unit's backups to the units that stay")
     view = last_copy.View(charm.unit.name, hook_facts.goal_state(), _read_app_bag(charm, relation), None)
-    if not (remaining := backups.hand_over(charm.unit.name, files, view.staying_units)):
+    # Other units may have files with the same name, unless the charm has chosen it.
+    prefix = charm.unit.name.replace("/", "-")
+    new_names = {file: file.name if names.parse(file.name) else f"{prefix}-{file.name}" for file in files}
+    remaining = backup_handover.hand_over(paths.STATE_DIR, hook_facts.members(), new_names, view.staying_units)
+    if not remaining:
         return None
     note = f"backups not copied to another unit, and lost with this machine: {', '.join(f.name for f in remaining)}"
     logger.error("%s", note)

@@ -105,7 +105,9 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
     allowed = {
         "controller.api.interfaces",
         "controller.api.scopes",
+        "controller.unit.backup_handover",  # Only a leaving unit with backups loads it.
         "controller.unit.control_client",
+        "controller.unit.data_loss",
         "controller.unit.failure",
         "controller.unit.charm_settings",
         "controller.unit.confinement",

@@ -311,6 +311,7 @@ db = dbaccessor.connect(sys.argv[1], "127.0.0.1", autocommit=True)
 db.execute("INSERT OR IGNORE INTO price VALUES (0.1 + 0.2)")
 for sql in ("SELECT count(*), max(n) FROM visit", "SELECT label FROM price", "PRAGMA integrity_check"):
     print(db.execute(sql).fetchall())
+dbaccessor.close_all()
 """
 
 

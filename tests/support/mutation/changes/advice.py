@@ -24,8 +24,8 @@ CHANGES = (
     ),
     Change(
         "a new member refuses the data of a leader whose unit was removed",
-        "dbaccessor.member.proxy.admission:node_name",
-        "lambda *_: 'nobody'",
+        "dbaccessor.member.proxy.admission:check_departed",
+        "lambda hello, own, *rest: original(hello, type(own)(accepted=True, members=own.members), *rest)",
         "tests/unit/dbaccessor/member/proxy/test_admission.py"
         "::test_node_without_a_log_admits_a_departed_peer_only_as_its_leader",
     ),

@@ -40,7 +40,7 @@ def changed(self, data):
     ),
     Change(
         "a restored file keeps the bytes after its last page",
-        "dbaccessor.backup.sqlite_header:_count_pages",
+        "dbaccessor.backup.sqlite_header:count_pages",
         "lambda header, file_bytes: file_bytes // PAGE_BYTES",
         _FILES + "test_a_restored_file_has_exactly_the_pages_and_settings_of_an_ordinary_one",
     ),

@@ -6,14 +6,14 @@ import types
 import pytest
 
 from backup import archives
+from controller.unit import backup_handover
 from controller.unit.failure import Failure
 from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
 from message_facts import has_facts
-from removal import backups
 
 
 def test_unit_names_the_backups_that_it_cannot_hand_over(machine: Machine, monkeypatch):
-    monkeypatch.setattr(backups, "PAUSES_SECONDS", ())
+    monkeypatch.setattr(backup_handover, "PAUSES_SECONDS", ())
     before = machine.run(machine.context.on.start(), state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False))
     names = ["mine.tar.gz", "20260101T000000Z-1a2b-0.tar", "20260102T000000Z-1a2b-0-scheduled.tar"]
     for name in (*names, "last.json", ".20260103T000000Z-1a2b-0.tar.0f"):

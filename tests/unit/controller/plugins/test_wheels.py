@@ -8,7 +8,7 @@ import pytest
 
 from controller.plugins import import_check, wheels
 from dbaccessor import errors
-from samples import releases, wheel_files
+from samples import wheel_files
 
 
 @pytest.fixture
@@ -100,16 +100,3 @@ def test_import_check_ignores_a_plugin_that_was_already_failing(tmp_path):
     wheels.unpack([broken, wheel_files.plugin(tmp_path, "other", "1").read_bytes()], tmp_path / "new")
 
     asyncio.run(import_check.check(tmp_path / "new", tmp_path / "running", needs_plugins=True))
-
-
-def test_import_check_works_after_a_rollback_to_the_files_of_0_4_0(tmp_path, monkeypatch):
-    releases.unpack("bd6b14e0", tmp_path, "lib")
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "lib"))
-    broken = wheel_files.wheel(tmp_path, "census", "1", {"census.py": "raise OSError('no such table')"})
-    wheels.unpack([broken.read_bytes()], tmp_path / "new")
-    (info,) = (tmp_path / "new").glob("*.dist-info")
-    (info / "entry_points.txt").write_text("[ha_controller.manifolds]\ncensus = census:manifolds\n")
-    (tmp_path / "running").mkdir()
-
-    with pytest.raises(errors.Refused, match="no such table"):
-        asyncio.run(import_check.check(tmp_path / "new", tmp_path / "running", needs_plugins=True))

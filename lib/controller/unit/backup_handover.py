@@ -6,19 +6,16 @@ This happens after the node has left the cluster, so it never delays the handove
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 
-import controller_conf
-import hook_facts
-import paths
-from backup import names
 from controller.unit import backup_transfer
-from dbaccessor import timing
-from dbaccessor.conf import ControllerConf
+from dbaccessor import conf, timing
 from dbaccessor.network import dial
 from dbaccessor.network.tls import cert_files, tls_contexts
+from dbaccessor.state.identity import Members
 from dbaccessor.support import natural_order
 
 logger = logging.getLogger(__name__)
@@ -28,37 +25,38 @@ DEADLINE_SECONDS = 300.0
 PAUSES_SECONDS = (0.0, 1.0, 3.0)
 
 
-def hand_over(unit: str, files: Sequence[Path], receivers: Mapping[str, str]) -> list[Path]:
-    """Copy each file to one of the `receivers`, which are unit names by controller id. Return the files that are left.
+def hand_over(state_dir: Path, members: Members, files: Mapping[Path, str], receivers: Mapping[str, str]) -> list[Path]:
+    """Copy each file to one of the `receivers`, and return the files that are left.
 
-    A file that an operator has named gets this unit's name as a prefix, because other units may use the same name.
+    `files` has each file's name on the receiver. `receivers` are unit names by controller id.
     """
-    remaining = {
-        file: file.name if names.parse(file.name) else f"{unit.replace('/', '-')}-{file.name}" for file in files
-    }
-    if receivers and (conf := controller_conf.read(paths.STATE_DIR)) is not None:
+    remaining = dict(files)
+    if receivers and (configuration := conf.written_conf(state_dir)) is not None:
+        # A leaving unit no longer updates controller.conf, so only its node may know a new unit's address.
+        addresses = {k.controller_id: k.address for k in members.known if k.address} | configuration.others
+        dialer = dial.Dialer(
+            dial.Caller(configuration.cluster_uuid, controller_id=configuration.controller_id),
+            dial.AddressBook(configuration.dqlite_port, addresses),
+            timing.for_latency(configuration.network_latency_ms),
+            keyring=tls_contexts.Keyring(state_dir / cert_files.DIRECTORY, configuration.controller_id),
+        )
         try:
-            asyncio.run(asyncio.wait_for(_send_all(conf, remaining, receivers), DEADLINE_SECONDS))
+            asyncio.run(asyncio.wait_for(_send_all(dialer, remaining, receivers), DEADLINE_SECONDS))
         except TimeoutError:
             logger.warning("the backups were not all copied within %g s", DEADLINE_SECONDS)
     return list(remaining)
 
 
-async def _send_all(conf: ControllerConf, remaining: dict[Path, str], receivers: Mapping[str, str]) -> None:
-    # A leaving unit no longer updates controller.conf, so only its node may know a new unit's address.
-    addresses = {k.controller_id: k.address for k in hook_facts.members().known if k.address} | conf.others
-    dialer = dial.Dialer(
-        dial.Caller(),
-        dial.AddressBook(conf.dqlite_port, addresses),
-        timing.for_latency(conf.network_latency_ms),
-        keyring=tls_contexts.Keyring(paths.STATE_DIR / cert_files.DIRECTORY, conf.controller_id),
-    )
+async def _send_all(dialer: dial.Dialer, remaining: dict[Path, str], receivers: Mapping[str, str]) -> None:
+    addresses = dialer.book.addresses
+    caller = dialer.caller
+    dialer.caller = dial.Caller()  # This unit's epoch may be outdated, so first ask for the receiver's.
     for pause_seconds in PAUSES_SECONDS:
         await asyncio.sleep(pause_seconds)
         for controller_id in natural_order.sort(receivers.keys() & addresses.keys()):
             try:
                 answer = await dialer.ask(addresses[controller_id])
-                dialer.caller = dial.Caller(conf.cluster_uuid, answer.epoch, conf.controller_id)
+                dialer.caller = dataclasses.replace(caller, epoch=answer.epoch)
                 await _send_to(dialer, answer.name, receivers[controller_id], remaining)
             except (OSError, EOFError) as error:
                 logger.warning("cannot copy backups to %s: %s", receivers[controller_id], dial.describe(error))
