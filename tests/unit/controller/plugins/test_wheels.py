@@ -102,8 +102,8 @@ def test_import_check_ignores_a_plugin_that_was_already_failing(tmp_path):
     asyncio.run(import_check.check(tmp_path / "new", tmp_path / "running", needs_plugins=True))
 
 
-def test_import_check_works_after_a_rollback_to_the_files_of_0_4_0(tmp_path, monkeypatch):
-    releases.unpack("bd6b14e0", tmp_path, "lib")
+def test_import_check_works_after_a_rollback_to_the_previous_release(tmp_path, monkeypatch):
+    releases.unpack(releases.COMMITS[releases.PREVIOUS], tmp_path, "lib")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "lib"))
     broken = wheel_files.wheel(tmp_path, "census", "1", {"census.py": "raise OSError('no such table')"})
     wheels.unpack([broken.read_bytes()], tmp_path / "new")
