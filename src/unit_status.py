@@ -133,7 +133,7 @@ def _append(message: str, *notes: str | None) -> str:
 
 
 def _to_juju_status(status: Status, line: Line | None) -> ops.StatusBase:
-    """Convert controllerd's status line into a Juju status. Older versions send no line, so use the state instead."""
+    """Convert controllerd's status line into a Juju status. If the document has none, use the state instead."""
     if line is None:
         line = Line("active" if status.serves else "waiting", f"controllerd is {status.state}")
     return _STATUSES[line.level](line.text)

@@ -16,8 +16,8 @@ def read() -> list[Record]:
 
 
 def read_missing() -> list[Record]:
-    """Return the records of databases that were absent from a restored backup. Always empty before 0.8.0."""
-    return control_client.get(paths.STATE_DIR, "/databases/records", dict[str, list[Record]]).get("missing", [])
+    """Return the records of databases that were absent from a restored backup."""
+    return control_client.get(paths.STATE_DIR, "/databases/records", dict[str, list[Record]])["missing"]
 
 
 def create(wanted: Record) -> Record:

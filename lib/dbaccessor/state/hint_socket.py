@@ -1,8 +1,8 @@
 """The socket on which a program queries its own member, to avoid connecting to the other members.
 
 The program sends one question. The member replies with a `Hint`, or with null if it is not sure. In that case the
-program finds out for itself, as it does with a 0.5.0 member, which has no such socket. `dbaccessor.client.own_member`
-is the client, and `dbaccessor.standalone.process.hint_service` is the server.
+program finds out for itself. `dbaccessor.client.own_member` is the client, and
+`dbaccessor.standalone.process.hint_service` is the server.
 """
 
 from __future__ import annotations

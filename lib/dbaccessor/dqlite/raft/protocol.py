@@ -1,7 +1,7 @@
 """Parses raft messages on their way to a node, to track terms and how much of its log a leader has sent.
 
 A connection between two nodes begins like a client's. The CONNECT request indicates that raft's messages follow.
-Without this request, only a client's requests follow: a leader of an earlier version polls the members in this way.
+Without this request, only a client's requests follow.
 Raft's messages go in one direction only, from the node that opened the connection.
 
 The term in an *AppendEntries*, its result, or an *InstallSnapshot* is the sender's own term at that moment. In a
