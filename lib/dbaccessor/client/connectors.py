@@ -43,6 +43,10 @@ _MAX_PAUSE_SECONDS = 1.0
 _LINGER_SECONDS = 2.0
 
 
+class UnsupportedLeader(errors.Refused):
+    """The leader runs an old release or an unpatched libdqlite, so waiting does not help."""
+
+
 class Connector:
     """Connects to the leader and other members. Subclasses decide which addresses to ask and which answers count."""
 
@@ -84,7 +88,7 @@ class Connector:
     async def to_leader(self, *, deadline: float) -> Connection:
         """Return a new connection to the leader. Raises NotReady if none is reached by `deadline` (event loop time).
 
-        Raises Refused if the leader runs an old release or an unpatched libdqlite.
+        Raises UnsupportedLeader.
         """
         failed_name = reason = ""
         with self._searching():
@@ -92,7 +96,7 @@ class Connector:
                 try:
                     return await self._dial_leader(name, self.to_member(name, deadline=deadline))
                 except Unsupported as error:
-                    raise errors.Refused(str(error)) from error
+                    raise UnsupportedLeader(str(error)) from error
                 except (OSError, errors.DbAccessorError) as error:
                     # The deadline cuts the last attempt short, which must not hide this leader's earlier error.
                     if name != failed_name or retry.left(deadline):

@@ -21,7 +21,7 @@ from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 from dbaccessor.client.aio.transaction import PULSE_SECONDS
-from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.client.connectors import OutsideConnector, UnsupportedLeader
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.client.sync import dialing, loop_thread, shield
 from dbaccessor.client.sync.connection import SyncConnection, run_blocking
@@ -99,6 +99,8 @@ class Client:
             return
         try:
             await self.databases.require(database, deadline)
+        except UnsupportedLeader:
+            raise
         except errors.Refused as error:
             while await blocking.call(lambda: self._is_being_created(database)):
                 if time.monotonic() + _CREATION_PAUSE_SECONDS >= deadline:

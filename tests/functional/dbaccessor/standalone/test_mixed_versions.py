@@ -62,6 +62,8 @@ def test_an_older_release_is_refused_while_it_runs_and_upgraded_after_a_full_sto
         assert has_facts(members.said(0), *facts)
         with pytest.raises(dbapi.Error, match=with_facts(*facts)):
             members.connect().execute("SELECT 1")
+        with pytest.raises(dbapi.Error, match=with_facts(*facts)):
+            dbaccessor.connect(members.root / "0").execute("SELECT 1")
         with pytest.raises(errors.Refused, match=with_facts(*facts)):
             asyncio.run(query())
         members.run_program("db.execute('INSERT INTO t VALUES (2)')", library=released)
