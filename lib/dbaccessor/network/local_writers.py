@@ -62,7 +62,7 @@ class LocalWriter:
         """Close the transaction's connection. Call this on the proxy's event loop, not on the transaction's."""
         with contextlib.suppress(OSError):
             if self.descriptor is not None:
-                transports.stop_sending(self.descriptor())
+                transports.shut_down(self.descriptor())
 
 
 @contextlib.contextmanager

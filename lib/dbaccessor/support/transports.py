@@ -19,15 +19,16 @@ def abort(transport: asyncio.WriteTransport) -> None:
         transport.abort()
 
 
-def stop_sending(descriptor: int) -> None:
-    """Shut down a connection's sending half, including in processes that inherited it. It may already be closed.
+def shut_down(descriptor: int) -> None:
+    """Shut down a connection, including in processes that inherited it. It may already be closed.
 
-    This takes a descriptor, because the sockets of uvloop's transports refuse `shutdown`.
+    Both halves are shut down, because a node that is blocked sending a response reads nothing, not even the end of
+    the stream. This takes a descriptor, because the sockets of uvloop's transports refuse `shutdown`.
     """
     with contextlib.suppress(OSError, ValueError):
         borrowed = socket.socket(fileno=descriptor)
         try:
-            borrowed.shutdown(socket.SHUT_WR)
+            borrowed.shutdown(socket.SHUT_RDWR)
         finally:
             borrowed.detach()
 

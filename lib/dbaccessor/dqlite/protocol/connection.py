@@ -83,7 +83,7 @@ class Connection(BaseConnection):
             return
         self.usable = False
         if self._socket is not None and self._pid == os.getpid():
-            transports.stop_sending(self._socket.fileno())  # A forked child's copy must not keep the write lock.
+            transports.shut_down(self._socket.fileno())  # A forked child's copy must not keep the write lock.
         # Abort, because the transport's close() waits until all bytes are sent: forever, if the node is frozen.
         transports.abort(self._writer.transport)
 

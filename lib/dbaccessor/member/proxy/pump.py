@@ -156,7 +156,7 @@ class Pump:
             for direction in self._ways:
                 direction.stop()
             if self.node:
-                transports.stop_sending(self.inner.fileno())  # A forked child's copy must not keep the node's locks.
+                transports.shut_down(self.inner.fileno())  # A forked child's copy must not keep the node's locks.
             self.inner.close()
             if not closed_locally:
                 self.outer.close()

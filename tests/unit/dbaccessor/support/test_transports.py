@@ -6,6 +6,8 @@ import asyncio
 import socket
 from pathlib import Path
 
+import pytest
+
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.support import transports
 from samples.certificate_authority import TestAuthority
@@ -32,14 +34,15 @@ def test_a_tls_connection_that_was_closed_twice_can_be_aborted(tmp_path: Path):
     asyncio.run(story())
 
 
-def test_stop_sending_shuts_down_a_duplicated_socket_and_keeps_the_descriptor():
+def test_shut_down_ends_both_halves_of_a_duplicated_socket_and_keeps_the_descriptor():
     ours, theirs = socket.socketpair()
     with ours, theirs, ours.dup():
         theirs.settimeout(5)
 
-        transports.stop_sending(ours.fileno())
+        transports.shut_down(ours.fileno())
 
         assert theirs.recv(1) == b""
-        theirs.send(b"x")
-        assert ours.recv(1) == b"x"
-    transports.stop_sending(ours.fileno())
+        with pytest.raises(BrokenPipeError):
+            theirs.send(b"x")
+        assert ours.recv(1) == b""
+    transports.shut_down(ours.fileno())
