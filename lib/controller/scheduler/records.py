@@ -260,10 +260,9 @@ class Record(msgspec.Struct, frozen=True, rename="kebab"):
             return record
         # A restore or a forced reconfiguration may have brought back an older record. The slots since then may have
         # run already, so a new epoch skips them all.
-        request = self.request
-        if request is not None and request.epoch != epoch:
-            request = None
-        return replace(record, epoch=epoch, cursor=max(self.cursor, now), retry=None, request=request)
+        if self.request is None or self.request.epoch != epoch:
+            record = replace(record, request=None, is_requested=False)
+        return replace(record, epoch=epoch, cursor=max(self.cursor, now), retry=None)
 
     def _end_lost_run(self, definition: Definition, now: float) -> Record:
         run = self.running

@@ -51,6 +51,12 @@ def test_next_holder_finds_an_interrupted_run_and_makes_up_for_the_latest_slot()
     assert started(record, 250).running.slot == 240
 
 
+def test_restore_does_not_revive_a_request():
+    record = Record(epoch="1", is_requested=True).adopt(MINUTELY, "2", 70)
+
+    assert record.due_at(MINUTELY, 70) == 120
+
+
 def test_requested_run_takes_no_slot():
     record = started(Record(cursor=60, is_requested=True), 70)
 
