@@ -264,7 +264,7 @@ def test_missing_library_raises_library_too_old_immediately(cluster: Cluster, mo
     async def run() -> None:
         cluster.configure([0])
         monkeypatch.setattr(native, "load", load)
-        with pytest.raises(errors.LibraryTooOld, match="is needed"):
+        with pytest.raises(errors.LibraryTooOld, match="engine"):
             async with DbAccessor(cluster.state_dir(0)):
                 raise AssertionError
         with directory_lock.sole_owner(cluster.state_dir(0)):

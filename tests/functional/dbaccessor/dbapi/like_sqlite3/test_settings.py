@@ -61,7 +61,7 @@ def test_function_in_python_is_reported_once_when_it_is_defined(db, connect, cap
         connection.create_function("seldom_used", 1, abs)
         connection.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
 
-    (warning,) = (record.getMessage() for record in caplog.records if record.name.endswith(".extensions"))
+    (warning,) = (record.getMessage() for record in caplog.records if record.name.endswith(".functions"))
     assert re.match("seldom_used is defined in Python.* will raise NotSupportedError", warning)
 
 
