@@ -96,7 +96,7 @@ def test_stop_service_survives_reboot_and_unit_rejoins_after_restore(three_units
     *plan, restore = commands("backup", "Restore")
     said = operator.terminal.type(*plan)
     assert operator.has(UNITS[1], 1, 2), "a dry run changes nothing"
-    (proposed,) = (line.split()[1:] for line in said.splitlines() if line.startswith("next: "))
+    proposed = said.partition("next: |\n")[2].splitlines()[0].split()
     assert sorted(proposed) == sorted(restore.partition("#")[0].split())
     operator.terminal.type(restore)
     operator.run(UNITS[2], "start-service")

@@ -105,7 +105,7 @@ def test_the_command_in_the_status_recovers_another_clusters_volume(client: Clie
     client.call("add-unit", app=APP, attach_storage=["data/0"])
     advice = message(client.wait(lambda status: "may contain writes" in message(status), 120, "the advice"))
 
-    dry_run = run(client, advice)
+    dry_run = run(client, advice.partition("; for the lost data")[0])
     assert has_facts(dry_run["lost"], "/var/lib/ha-controller:", f"{APP}/1:")
     run(client, dry_run["next"])
 

@@ -123,12 +123,11 @@ def _run_on_units(
 
 def _report_strictly(tasks: _Tasks, errors: list[str], form: str) -> int:
     """Print the tasks with their logs. Raises ClientError unless all of them have completed."""
-    import yaml
 
     text = ""
     for unit, task in tasks.items():
         text += f"{unit}:\n" * (len(tasks) > 1) + "".join(f"{line}\n" for line in task["log"])
-        text += yaml.safe_dump(task["results"], sort_keys=False, allow_unicode=True)
+        text += _format_results(task["results"])
     if tasks:
         options.show(tasks, form, text)
     failed = [task for task in tasks.values() if task["status"] != "completed"]
@@ -163,7 +162,6 @@ def _report_as_juju(tasks: _Tasks, errors: list[str], form: str) -> int:
 
 
 def _text(tasks: _Tasks) -> str:
-    import yaml
 
     parts = []
     for unit, task in tasks.items():
@@ -173,6 +171,17 @@ def _text(tasks: _Tasks) -> str:
         parts.append(f"{unit}:\n" if len(tasks) > 1 else "")
         if task["status"] == "failed":
             parts.append(f"Action id {task['id']} failed: {task['message']}\n")
-        parts.append(yaml.safe_dump(results, sort_keys=False, allow_unicode=True) if results else "")
+        parts.append(_format_results(results) if results else "")
         parts += output
     return "".join(parts)
+
+
+def _format_results(results: object) -> str:
+    """Like Juju, write a string that contains a line break as a literal block, which is never wrapped."""
+    import yaml
+
+    class Dumper(yaml.SafeDumper):
+        def represent_scalar(self, tag: str, value: Any, style: str | None = None) -> yaml.ScalarNode:
+            return super().represent_scalar(tag, value, "|" if "\n" in value else style)
+
+    return yaml.dump(results, Dumper=Dumper, sort_keys=False, allow_unicode=True)
