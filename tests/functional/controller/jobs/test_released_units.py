@@ -68,8 +68,9 @@ with job_files.open_folder() as root, CutCluster(root, prefix="10.77.0") as clus
             cluster.certify(n)
     else:
         cluster.configure([0])
-        restored = offline.hactl("restore", unzip(f"{source}.tar"), "--into", cluster.state_dir(0), "--new-cluster")
-        assert packages in restored.stdout + restored.stderr, restored
+        options = ["--new-cluster", *["--partial"] * (source == "backup-partial")]
+        restored = offline.hactl("restore", unzip(f"{source}.tar"), "--into", cluster.state_dir(0), *options)
+        assert restored.returncode == 0 and packages in restored.stdout + restored.stderr, restored
         # The charm writes this file, so a backup lacks it.
         subprocess.run([*unpack(0), "./job-settings.json"], check=True)
     if source == "replacing":  # Copied directories would wait for the two controllers that the sample lacks.
