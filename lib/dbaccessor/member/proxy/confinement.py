@@ -35,9 +35,6 @@ _FAILURE: Final = 0  # A response type.
 _SQLITE_AUTH: Final = 23
 _IS_LISTED: Final = "SELECT count(*) FROM namespace_list WHERE namespace = ?"
 _FIND_WITHDRAWN: Final = f"SELECT json_group_array(value) FROM json_each(?) WHERE value NOT IN {grants.TABLE}"
-_NO_ENGINE: Final = (
-    "the leader's libdqlite cannot serve applications: refresh to a charm that was built with the engine"
-)
 
 
 class Forbidden(ConnectionError):
@@ -166,14 +163,12 @@ def _retryable(failure: wire.Failure, subject: str) -> wire.Failure:
 
 
 async def _confine(node: Stream, grant: Grant) -> wire.Failure | None:
-    """Confine the open connection. This fails on any libdqlite but the engine, as only it has the SQL function."""
+    """Confine the open connection, or return the node's failure."""
     max_pages = (grant.max_mib << 20) // size_limits.PAGE_BYTES
     request = wire.Request(RequestType.QUERY_SQL, (0, f"SELECT {statements.CONFINE_FUNCTION}(?)"), (max_pages,))
     match _decode(await _exchange(node, wire.encode(request))):
         case wire.RowsPart(rows=((1,),), done=True):
             return None
-        case wire.Failure() as failure if statements.CONFINE_FUNCTION in failure.message:
-            return wire.Failure(failure.code, _NO_ENGINE)
         case wire.Failure() as failure:
             return failure
         case _:
