@@ -321,6 +321,7 @@ def test_older_release_is_refreshed_only_through_a_full_stop(tmp_path: Path, sto
             run(juju, unit, "stop-service")
         if stops_first:
             refresh_until("stopped on purpose")
+            juju.wait_settled(180)  # The old charm shows the same status.
         for unit in UNITS:
             run(juju, unit, "start-service")
 

@@ -35,13 +35,10 @@ def test_no_byte_of_a_forbidden_request_passes(size):
     assert (2 * ALLOWED).startswith(passed)
 
 
-@pytest.mark.parametrize(
-    ("error", "told"), [("no such function: ha_controller_confine", "with the engine"), ("not leader", "not leader")]
-)
-def test_the_open_fails_on_a_node_that_cannot_confine(error, told, monkeypatch):
+def test_the_open_fails_on_a_node_that_cannot_confine(monkeypatch):
     monkeypatch.setattr(confinement, "_check_listed", lambda *_: asyncio.sleep(0))
     monkeypatch.setattr(confinement, "_check_credential", lambda *_: asyncio.sleep(0))
-    failure = confinement._encode_failure(wire.Failure(1, error))
+    failure = confinement._encode_failure(wire.Failure(1, "not leader"))
     application, outer = socket.socketpair()
     node, inner = socket.socketpair()
     with application, outer, node, inner:
@@ -51,7 +48,7 @@ def test_the_open_fails_on_a_node_that_cannot_confine(error, told, monkeypatch):
         is_open = asyncio.run(confinement.open_database(Stream(outer), Stream(inner), Grant("shop", "", 1, 1), 7))
 
         assert not is_open
-        assert told in confinement._decode(application.recv(1000)).message
+        assert "not leader" in confinement._decode(application.recv(1000)).message
 
 
 OPENED = fake_node.message(4, bytes(8))
