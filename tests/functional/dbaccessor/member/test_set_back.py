@@ -42,7 +42,7 @@ def test_returning_member_takes_the_rows_of_two_rolled_back_members(cluster: Clu
     for n in others:
         cluster.set_back(n)
     cluster.start(*others)
-    cluster.wait(lambda: cluster.serving(*others), "the two go on")
+    cluster.wait(lambda: cluster.serving(*others), "the two continue")
     insert(cluster, others, [2, 3, 4])
 
     cluster.start(last)
@@ -80,7 +80,7 @@ def test_frozen_member_takes_the_rows_of_two_rolled_back_members(cluster: Cluste
     for n in others:
         cluster.set_back(n)
     cluster.start(*others)
-    cluster.wait(lambda: cluster.serving(*others), "the two go on")
+    cluster.wait(lambda: cluster.serving(*others), "the two continue")
     insert(cluster, others, range(2, 20))
 
     cluster.signal(third, signal.SIGCONT)
@@ -115,7 +115,7 @@ def test_single_commit_that_two_rolled_back_members_lack_is_put_aside(cluster: C
         cluster.wait(lambda: re.search(r"node \S+ is running", (cluster.root / "2.log").read_text()), "its node runs")
         cluster.freeze(2)
     cluster.start(0, 1)
-    cluster.wait(lambda: cluster.serving(0, 1), "the two go on")
+    cluster.wait(lambda: cluster.serving(0, 1), "the two continue")
 
     if starts == "before the election":
         cluster.signal(2, signal.SIGCONT)
@@ -169,7 +169,7 @@ def test_power_cut_under_load_puts_nothing_aside(cluster: Cluster, has_uncommitt
     asyncio.run(story())
     identities = [Store(cluster.state_dir(n)).identity() for n in range(3)]
     cluster.start(*followers)
-    cluster.wait(lambda: cluster.serving(*followers), "the followers go on")
+    cluster.wait(lambda: cluster.serving(*followers), "the followers continue")
 
     cluster.start(leader)
 

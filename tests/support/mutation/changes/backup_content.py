@@ -25,7 +25,7 @@ CHANGES = (
         "tests/unit/dbaccessor/backup/test_unused_space.py::test_rows_of_every_size_survive_in_reused_overflow_pages",
     ),
     Change(
-        "an export is written beside an old write-ahead log",
+        "an export is written next to an old write-ahead log",
         "dbaccessor.cli.backups:_refuse_earlier_database",
         "lambda *_: None",
         _COMMANDS + "test_export_refuses_a_name_that_has_an_old_log",
