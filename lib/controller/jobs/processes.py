@@ -34,6 +34,7 @@ _SIGEVENT_BYTES: Final = 64
 # `struct itimerspec` has the seconds and nanoseconds of the interval, and then those of the first expiry.
 _ITIMERSPEC: Final = struct.Struct("llll")
 # These are positions in /proc/PID/stat, counted from the first field after the program's name.
+_STATE_FIELD: Final = 0
 _PARENT_FIELD: Final = 1
 _RESIDENT_PAGES_FIELD: Final = 21
 
@@ -42,6 +43,8 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 class _Process(NamedTuple):
     pid: int
+    name: bytes
+    is_running: bool
     resident_pages: int
 
 
@@ -135,6 +138,11 @@ def kill_descendants() -> None:
                 time.sleep(0.002)
 
 
+def running_programs() -> list[str]:
+    """Return the names of this process's descendants that have not exited."""
+    return sorted({process.name.decode(errors="replace") for process in _descendants() if process.is_running})
+
+
 def use_more_memory_than(limit_bytes: int) -> bool:
     """Return whether this process's descendants together use more than `limit_bytes`."""
     descendants = _descendants()
@@ -177,9 +185,14 @@ def _children_by_parent() -> dict[int, list[_Process]]:
     for name in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208 - Paths would triple the time.
         with contextlib.suppress(OSError, IndexError):  # The process has exited.
             # The program's name is in parentheses, and may itself contain spaces and parentheses.
-            _, _, after_name = Path(f"/proc/{name}/stat").read_bytes().rpartition(b")")
+            up_to_name, _, after_name = Path(f"/proc/{name}/stat").read_bytes().rpartition(b")")
             fields = after_name.split()
-            process = _Process(pid=int(name), resident_pages=int(fields[_RESIDENT_PAGES_FIELD]))
+            process = _Process(
+                pid=int(name),
+                name=up_to_name.partition(b"(")[2],
+                is_running=fields[_STATE_FIELD] not in b"ZX",
+                resident_pages=int(fields[_RESIDENT_PAGES_FIELD]),
+            )
             children[int(fields[_PARENT_FIELD])].append(process)
     return children
 

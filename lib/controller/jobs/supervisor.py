@@ -9,10 +9,11 @@ controllerd keeps sending the lease's deadline, and the job must be gone by then
 | controllerd hangs | no later deadline arrives, so this process kills the job at the last one |
 | controllerd dies | its socket closes, and this process kills the job at once |
 | this process hangs | the kernel kills this process at the deadline (`processes.KillTimer`) |
-| this process dies | the kernel kills the job's process group, and systemd kills the processes that have left it |
+| this process dies | the kernel kills the group of the job's running process, and systemd kills all other processes |
 
 A scheduled run counts as succeeded once its function returns, so that it is not repeated. Its threads and exit handlers
-get the rest of its timeout. If its process does not exit cleanly on its own, the run is also reported as cut off.
+get the rest of its timeout. If its process does not exit cleanly on its own, or leaves a subprocess running, the run is
+also reported as cut off.
 
 `controller.jobs.messages` describes the protocol. All times in this module are those of `processes.boottime`.
 """
@@ -43,6 +44,8 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 _TICK_SECONDS: Final = 0.25
 # After its timeout, a job has this long to write its stacks, before SIGTERM unwinds them.
 _STACKS_SECONDS: Final = 0.5
+# Helpers such as multiprocessing's resource tracker exit only after the job's process, and get this long to do so.
+_SUBPROCESS_SECONDS: Final = 3.0
 # The supervisor waits this long for its order, and for the first deadline.
 _ORDER_SECONDS: Final = 30.0
 # The supervisor kills the job this long before the deadline, at which the kernel would kill the supervisor.
@@ -70,6 +73,7 @@ class Supervisor:
         self._lease_deadline = 0.0  # It is 0 until controllerd has sent the first one.
         self._timeout_at = math.inf
         self._has_announced_return = False
+        self._unfinished_programs: list[str] = []  # The subprocesses that have outlived a successful run's process.
         # Once the supervisor has decided to stop the job, these three record why, and when to send each signal.
         self._stop_reason: Ending | None = None
         self._sigterm_at = math.inf
@@ -145,18 +149,24 @@ class Supervisor:
         }
 
     def _watch(self, pid: int, output: int) -> None:
-        """Log the job's output and enforce its limits. Return when its process has exited or must be killed now."""
+        """Log the job's output and enforce its limits. Return when the job has ended or must be killed now."""
         control = self._control.fileno()
         process_ended = linux.pidfd_open(pid)
+        watched = [control, output, process_ended]
         started_at = processes.boottime()
         self._timeout_at = started_at + (self._order.timeout_seconds or math.inf)
         next_tick_at = started_at + _TICK_SECONDS
         while True:
             wake_at = min(self._lease_deadline - _EARLY_SECONDS, self._sigkill_at, next_tick_at)
             wait_seconds = max(0.0, wake_at - processes.boottime())
-            readable, _, _ = select.select([control, output, process_ended], [], [], wait_seconds)
+            readable, _, _ = select.select(watched, [], [], wait_seconds)
             if process_ended in readable:
-                return
+                watched.remove(process_ended)
+                self._sigkill_at = min(self._sigkill_at, processes.boottime() + _SUBPROCESS_SECONDS)
+            if process_ended not in watched:
+                self._unfinished_programs = processes.running_programs() if self._has_succeeded() else []
+                if not self._unfinished_programs:
+                    return
             if control in readable and not self._read_control():
                 self._begin_stop(_CONTROLLERD_ENDED)
                 return
@@ -247,8 +257,9 @@ class Supervisor:
         unclean_end = self._stop_reason or Ending(error=_describe_exit(exit_status))
         if reported is not None and self._has_succeeded():
             # SIGTERM ends Python's wait for its threads, and the exit status is 0 nevertheless.
-            is_cut_off = self._got_sigterm or exit_status != 0
-            return Ending(result=reported.result, cut_off=unclean_end.error if is_cut_off else None)
+            if self._got_sigterm or exit_status != 0:
+                return Ending(result=reported.result, cut_off=unclean_end.error)
+            return Ending(result=reported.result, cut_off=_describe_unfinished(self._unfinished_programs))
         if self._stop_reason is None and reported is not None and (reported.error is not None or exit_status == 0):
             return reported
         return unclean_end
@@ -266,6 +277,12 @@ def _describe_exit(status: int) -> str:
     if status < 0:
         return f"its process was killed by signal {-status} ({signal.strsignal(-status)})"
     return f"its process exited with status {status}"
+
+
+def _describe_unfinished(programs: list[str]) -> str | None:
+    if not programs:
+        return None
+    return f"it left subprocesses running ({', '.join(programs)}); wait for them or stop them before returning"
 
 
 def main() -> None:

@@ -286,6 +286,27 @@ def test_run_that_has_returned_succeeds_and_reports_what_cut_it_off(trial, head,
     assert ("Stack of a thread" in ending.output) == (cause == "timeout")
 
 
+@pytest.mark.parametrize("detaches", [False, True])
+def test_run_that_leaves_a_subprocess_running_is_cut_off(trial, detaches):
+    body = f"""
+    with open(run.settings["pids"], "w") as file:
+        print(subprocess.Popen(["sleep", "60"], start_new_session={detaches}).pid, file=file)
+    """
+
+    ending = trial.run(body, timeout_seconds=60)
+
+    assert ending.error is None and "subprocesses running (sleep)" in ending.cut_off
+    assert not job_files.is_alive(*trial.pids())
+
+
+def test_subprocess_that_exits_after_the_run_may_finish(trial):
+    body = 'os.pipe_holder = subprocess.Popen(["sh", "-c", "cat; echo sent"], stdin=subprocess.PIPE)'
+
+    ending = trial.run(body, timeout_seconds=60)
+
+    assert (ending.error, ending.cut_off, ending.output) == (None, None, "sent\n")
+
+
 LEAVES_A_POOL = """
     from concurrent.futures import ThreadPoolExecutor
     ThreadPoolExecutor(1).submit(lambda: time.sleep({}) or print("sent"))
