@@ -105,6 +105,20 @@ def test_sql_shell_reads_and_writes_only_when_allowed(cluster):
     assert (wrong.returncode, "no such column" in wrong.stderr) == (1, True)
 
 
+def test_sql_without_a_limit_writes_every_row_or_fails(cluster):
+    cluster.form(1)
+    numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {}) SELECT i FROM n"
+
+    def export(count: int, format: str):
+        return hactl("--state-dir", cluster.state_dir(0), "sql", "--format", format, numbers.format(count))
+
+    for format in ("csv", "text"):
+        assert export(1500, format).stdout.split()[1:] == [str(i) for i in range(1, 1501)]
+    too_long = export(100_001, "csv")
+    assert (too_long.returncode, too_long.stdout) == (1, "")
+    assert "more than 100,000 rows" in too_long.stderr
+
+
 def test_sql_with_short_timeout_and_no_quorum_exits_4(cluster):
     cluster.form(2)
     cluster.kill(1)

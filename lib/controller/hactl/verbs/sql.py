@@ -27,6 +27,8 @@ from dbaccessor.support.text import reader
 # hactl waits this much longer than the request's deadline, because the response may still be in transit.
 _GRACE_SECONDS = 5.0
 _MAX_STATEMENT_CHARACTERS = 4 << 20  # control.socket rejects larger requests.
+_TERMINAL_ROWS = 1000
+_MAX_ROWS = 100_000  # controllerd returns no more.
 # A spreadsheet treats a cell that starts with one of these as a formula. A leading apostrophe keeps it as text.
 _FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r", "\n", "'")
 
@@ -52,7 +54,10 @@ _T = TypeVar("_T")
 
 @dataclass
 class Shell:
-    """The `hactl sql` shell's back end, which sends statements to controllerd. With `indent` 0, JSON is one line."""
+    """The `hactl sql` shell's back end, which sends statements to controllerd.
+
+    Without a `limit`, a query returns all of its rows or fails. With `indent` 0, JSON is one line.
+    """
 
     max_statement_characters: ClassVar[int] = _MAX_STATEMENT_CHARACTERS
     failures: ClassVar[tuple[type[Exception], ...]] = (errors.Refused, Failure)
@@ -60,7 +65,7 @@ class Shell:
     state_dir: Path
     database: str
     format: SqlFormat
-    limit: int
+    limit: int | None
     seconds: float
     unlisted: bool
     indent: int = 2
@@ -81,7 +86,12 @@ class Shell:
         output.warn(sentence)
 
     def read(self, query: str) -> Answer:
-        return self._ask("POST", "/sql", self._request(query) | {"limit": self.limit}, Answer)
+        answer = self._ask("POST", "/sql", self._request(query) | {"limit": self.limit or _MAX_ROWS}, Answer)
+        if answer.truncated and self.limit is None:
+            raise Failure(
+                f"the query returns more than {_MAX_ROWS:,} rows: narrow it, or read the database from a backup"
+            )
+        return answer
 
     def write(self, statement: str, *, apply: bool) -> Outcome:
         """Run one statement in a transaction that is committed only with `apply`. Raises Failure."""
@@ -136,7 +146,15 @@ def sql(
     namespace: Annotated[str, typer.Option("--namespace", "--database", help="The database to use.")] = "controller",
     write: Annotated[bool, typer.Option("--write", help="Allow the statement to modify the database.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation before committing a write.")] = False,
-    limit: Annotated[int, typer.Option(help="The maximum number of rows to show.", min=1, max=100_000)] = 1000,
+    limit: Annotated[
+        int | None,
+        typer.Option(
+            help="The maximum number of rows to show. Without it, text on a terminal stops after 1000 rows, and any"
+            " other output is complete or the command fails.",
+            min=1,
+            max=_MAX_ROWS,
+        ),
+    ] = None,
     timeout: Annotated[float, typer.Option(help="The timeout for each statement, in seconds.", min=0.1)] = 10.0,
     unlisted: Annotated[bool, typer.Option(help="Allow a database that .namespaces does not list.")] = False,
     format: Annotated[SqlFormat, typer.Option(help="The output format.")] = SqlFormat.TEXT,
@@ -155,6 +173,9 @@ def sql(
       hactl sql --write "DELETE FROM controller_dropped WHERE controller_id='4'"
     """
     _check_text(namespace)
+    # `juju ssh` provides a terminal even if its own output is redirected, so CSV and JSON never get a default limit.
+    if limit is None and format is SqlFormat.TEXT and sys.stdout.isatty():
+        limit = _TERMINAL_ROWS
     shell = Shell(context.obj, namespace, format, limit, timeout, unlisted)
     if write and statement is None:
         raise Failure("--write requires a single statement as an argument", USAGE)
