@@ -9,6 +9,7 @@ import yaml
 from dbaccessor.support.text import yaml_text
 
 OPTION = "job-settings"
+_MAX_CHARACTERS = 1 << 20
 _FORMAT_HINT = "use the form {JOB: {KEY: VALUE}}"
 
 
@@ -18,9 +19,10 @@ class Invalid(Exception):
 
 def parse(text: str) -> dict[str, dict[str, str]]:
     """Return the settings by job and key. Values are kept as typed, including `no` and `010`. Raises Invalid."""
+    if len(text) > _MAX_CHARACTERS:
+        raise Invalid(f"option {OPTION} is longer than {_MAX_CHARACTERS >> 20} MiB; put large data in the job's wheel")
     try:
-        with yaml_text.safe_errors():
-            document = yaml.compose(text, yaml.BaseLoader)
+        document = yaml_text.compose(text, yaml.BaseLoader)
     except yaml_text.NotYaml as error:
         raise Invalid(f"option {OPTION} is {error}; {_FORMAT_HINT}") from None
     return {

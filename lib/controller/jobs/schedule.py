@@ -20,6 +20,7 @@ from controller.jobs.definition import Definition
 
 # How far new time zone rules can move a slot: the amounts by which clocks change for daylight saving time.
 _RULE_SHIFTS_SECONDS: Final = (1800, 3600, 7200)
+_MAX_CRON_CHARACTERS: Final = 2000
 
 
 class Ambiguous(ValueError):
@@ -32,6 +33,8 @@ def normalized(definition: Definition) -> Definition:
         return definition
     if not isinstance(definition.cron, str):
         raise ValueError(f"`cron` must be a single string: {cron_advice.FORM}")
+    if len(definition.cron) > _MAX_CRON_CHARACTERS:
+        raise ValueError(f"`cron` is longer than {_MAX_CRON_CHARACTERS} characters: {cron_advice.FORM}")
     inline_zone, expression = cron.split_zone(definition.cron)
     zone = cron.zone_name(inline_zone or definition.timezone)
     if cron.zone_name(definition.timezone) not in ("UTC", zone):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import email.parser
 import hashlib
 import io
@@ -18,6 +19,7 @@ from packaging.utils import canonicalize_name
 
 from controller.plugins.rollout import Wheel
 from dbaccessor import errors
+from dbaccessor.support import tar_reader
 
 # Limits for all installed wheels together. They are written in one transaction, and are included in every snapshot and
 # backup.
@@ -52,10 +54,10 @@ def read(path: Path) -> dict[Wheel, bytes]:
         contents = {_describe(wheel, name): wheel for name, wheel in _extract_wheels(content, str(path))}
     except (*_ARCHIVE_ERRORS, ValueError) as error:
         raise errors.Refused(f"{path} is not a wheel or an archive, or it is damaged: {_REMEDY}") from error
-    names = [wheel.name for wheel in contents]
+    names = collections.Counter(wheel.name for wheel in contents)
     if not names:
         raise errors.Refused(f"{path} contains no wheels: {_REMEDY}")
-    if duplicate := next((name for name in names if names.count(name) > 1), None):
+    if duplicate := next((name for name in names if names[name] > 1), None):
         raise errors.Refused(f"{path} contains several wheels for {duplicate}: keep only one")
     return contents
 
@@ -111,7 +113,7 @@ def _extract_wheels(content: bytes, source: str) -> Iterator[tuple[str, bytes]]:
                 check_size(size := size + entry.file_size, source)
                 yield entry.filename, archive.read(entry)
         return
-    with tarfile.open(fileobj=io.BytesIO(content)) as tar:
+    with tar_reader.opened(io.BytesIO(content)) as tar:
         for member in tar:
             check_size(size := size + max(member.size, tarfile.BLOCKSIZE), source)
             if member.isreg() and _is_wheel(member.name) and (file := tar.extractfile(member)) is not None:

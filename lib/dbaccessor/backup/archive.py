@@ -26,7 +26,7 @@ import msgspec
 from dbaccessor.backup import file_kinds
 from dbaccessor.epoch import Epoch
 from dbaccessor.sql import page_check, statements
-from dbaccessor.support import decoding
+from dbaccessor.support import decoding, tar_reader
 
 SCHEMA = 1
 PAGE_BYTES = 4096  # The only page size that libdqlite supports.
@@ -108,7 +108,7 @@ def unpack(
     files: dict[str, Path] = {}
     metadata: dict[str, bytes] = {}
     try:
-        with tarfile.open(path, "r:*") as tar:
+        with path.open("rb") as file, tar_reader.opened(file) as tar:
             for member in tar:
                 content = tar.extractfile(member) if member.isreg() else None
                 name = member.name.removeprefix(_FOLDER).removesuffix(_SUFFIX)

@@ -109,11 +109,11 @@ def test_sql_without_a_limit_writes_every_row_or_fails(cluster):
     cluster.form(1)
     numbers = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {}) SELECT i FROM n"
 
-    def export(count: int, format: str):
-        return hactl("--state-dir", cluster.state_dir(0), "sql", "--format", format, numbers.format(count))
+    def export(count, kind):
+        return hactl("--state-dir", cluster.state_dir(0), "sql", "--format", kind, numbers.format(count))
 
-    for format in ("csv", "text"):
-        assert export(1500, format).stdout.split()[1:] == [str(i) for i in range(1, 1501)]
+    for kind in ("csv", "text"):
+        assert export(1500, kind).stdout.split()[1:] == [str(i) for i in range(1, 1501)]
     too_long = export(100_001, "csv")
     assert (too_long.returncode, too_long.stdout) == (1, "")
     assert "more than 100,000 rows" in too_long.stderr

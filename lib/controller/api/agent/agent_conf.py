@@ -209,11 +209,9 @@ def _entries(text: str, loader: Any = yaml.SafeLoader) -> dict[str, _Entry]:
 
 def _compose(text: str, loader: Any) -> yaml.Node | None:
     try:
-        with yaml_text.safe_errors():
-            node: yaml.Node | None = yaml.compose(text, Loader=loader)
+        return yaml_text.compose(text, loader)
     except yaml_text.NotYaml as error:
         raise BadAgentConf(str(error)) from None
-    return node
 
 
 def _without_trailing_comments(lines: str) -> str:

@@ -6,10 +6,15 @@ PyYAML is loaded at the first use, because most clients import `dbaccessor.conf`
 from __future__ import annotations
 
 import contextlib
+import itertools
 import re
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
+if TYPE_CHECKING:
+    import yaml
+
+_MAX_ALIASED_CHARACTERS: Final = 1 << 20
 _QUOTED: Final = re.compile(r""" ?(?!'<[a-z ]+>'|'[:,\]}]')(?<!\S)['"].*""", re.DOTALL)
 
 
@@ -20,12 +25,35 @@ class NotYaml(ValueError):
 def load(text: str) -> Any:
     import yaml
 
-    with safe_errors():
-        return yaml.safe_load(text)
+    root = compose(text, yaml.SafeLoader)
+    with _safe_errors():
+        return None if root is None else yaml.SafeLoader("").construct_document(root)
+
+
+def compose(text: str, loader: Any) -> yaml.Node | None:
+    """Return the document's tree, or None if it is empty. Raises NotYaml, even if only its aliases are too large."""
+    import yaml
+
+    with _safe_errors():
+        root: yaml.Node | None = yaml.compose(text, loader)
+        size = 0 if root is None else _expanded_size(root, {})
+    if size > 2 * len(text) + _MAX_ALIASED_CHARACTERS:
+        raise NotYaml(f"not valid YAML: its aliases expand to over {_MAX_ALIASED_CHARACTERS >> 20} MiB; use fewer")
+    return root
+
+
+def _expanded_size(node: yaml.Node, sizes: dict[yaml.Node, int]) -> int:
+    """Return about how many characters the node would take without aliases. `sizes` has the nodes measured so far."""
+    if isinstance(node.value, str):
+        return 1 + len(node.value)
+    if node not in sizes:
+        children = itertools.chain.from_iterable(item if isinstance(item, tuple) else (item,) for item in node.value)
+        sizes[node] = 1 + sum(_expanded_size(child, sizes) for child in children)
+    return sizes[node]
 
 
 @contextlib.contextmanager
-def safe_errors() -> Iterator[None]:
+def _safe_errors() -> Iterator[None]:
     """Turn each error of PyYAML in the block into NotYaml."""
     import yaml
 

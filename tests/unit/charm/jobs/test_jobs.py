@@ -41,7 +41,11 @@ def test_values_stay_as_they_were_typed():
         ("census.url=hidden", "its value is not a mapping"),
         ("census: [hidden]", "job census is not a mapping"),
         ("census: {urls: [hidden]}", with_facts("urls", "census", "list", "quotes")),
-        ("census: &a {url: *a}", with_facts("url", "census", "mapping")),
+        ("census: &a {url: *a}", "nested too deeply"),
+        pytest.param("census: {url: hidden}" + " " * (1 << 20), "longer than 1 MiB", id="long"),
+        pytest.param(
+            f"a: &a {{url: {'hidden' * 1000}}}" + "".join(f"\nb{n}: *a" for n in range(500)), "aliases", id="aliases"
+        ),
         ("census: {url: hidden, url: b}", "job census contains url twice"),
         ('census: {url: "hidden\\ud83d"}', with_facts("url", "census", "escape")),
     ],

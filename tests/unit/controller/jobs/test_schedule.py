@@ -89,6 +89,7 @@ def test_each_slot_is_due_once_when_the_clocks_change(day, cron, count):
         ({"cron": "0 24-2 * * *"}, "bad hour"),
         ({"cron": "H 3 * * *"}, "random time"),
         ({"cron": "@reboot"}, "omit `cron`"),
+        ({"cron": "0 0 * * *" + " " * 100_000}, "longer than 2000"),
         ({"cron": "@nightly"}, "one of @hourly"),
         ({"cron": "@every 5"}, "units s, m, h or d"),
         ({"cron": "@every 500ms"}, "whole number of seconds"),

@@ -34,3 +34,15 @@ def test_the_error_names_the_line():
 def test_a_tab_is_named():
     with pytest.raises(yaml_text.NotYaml, match="line 2: it contains a tab"):
         yaml_text.load("a:\n\tb: 1")
+
+
+@pytest.mark.parametrize("form", ["[{}]", "{{<<: [{}]}}"], ids=["lists", "merge keys"])
+def test_aliases_that_expand_without_bound_are_refused(form):
+    levels = [f"a{n + 1}: &a{n + 1} " + form.format(", ".join([f"*a{n}"] * 9)) for n in range(20)]
+
+    with pytest.raises(yaml_text.NotYaml, match="aliases expand"):
+        yaml_text.load("\n".join(["a0: &a0 {k: v}", *levels]))
+
+
+def test_ordinary_aliases_are_expanded():
+    assert yaml_text.load("a: &a {k: 1}\nb: {<<: *a, l: 2}") == {"a": {"k": 1}, "b": {"k": 1, "l": 2}}
