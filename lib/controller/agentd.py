@@ -30,7 +30,7 @@ from controller import __version__, local_machine, logs
 from controller.api.agent.agent_conf import FILE_NAME
 from controller.api.agent.runner import STATE_FILE, Agent
 from dbaccessor.state import directory_lock
-from dbaccessor.support import decoding, fatal_errors
+from dbaccessor.support import decoding, exits
 
 log = logging.getLogger("agentd")
 
@@ -60,7 +60,7 @@ def main(arguments: list[str] | None = None) -> int:
     if options.status:
         return _print_status(state_dir)
     logs.start(options.log_level)
-    fatal_errors.enable()
+    exits.enable()
     try:
         with directory_lock.sole_owner(state_dir, _LOCK):
             _run_until_signal(state_dir, options.agent_conf or state_dir / FILE_NAME)
@@ -85,7 +85,7 @@ def _run_until_signal(state_dir: Path, agent_conf: Path) -> None:
 
 
 async def _run(agent: Agent, state_dir: Path, machine: local_machine.Machine | None) -> None:
-    fatal_errors.watch_loop(asyncio.get_running_loop())
+    exits.watch_loop(asyncio.get_running_loop())
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)

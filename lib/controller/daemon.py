@@ -71,7 +71,7 @@ from dbaccessor.network.handshake import Outcome
 from dbaccessor.state import backup_times, directory_lock
 from dbaccessor.state.reading import NewerFile
 from dbaccessor.status import Workers
-from dbaccessor.support import fatal_errors, log_stream
+from dbaccessor.support import exits, log_stream
 
 log = logging.getLogger("controllerd")
 
@@ -320,7 +320,7 @@ def main(arguments: list[str] | None = None) -> int:
     # Without this, a crash in Dqlite's C code would leave nothing in the log.
     faulthandler.enable()
     process.prepare()
-    fatal_errors.enable()
+    exits.enable()
     process_limits.apply()
     try:
         unix_http.require_short(options.state_dir)
@@ -383,7 +383,7 @@ async def _run(
     launcher: Launcher,
     command: list[str],
 ) -> None:
-    fatal_errors.watch_loop(asyncio.get_running_loop(), isolation.is_plugin_callback)
+    exits.watch_loop(asyncio.get_running_loop(), isolation.is_plugin_callback)
     try:
         if await Daemon(state_dir, start_permit, library, folder, launcher).run():
             # The node has stopped. Do not wait for the old package's tasks and threads, which may never end.
@@ -394,7 +394,7 @@ async def _run(
             os.execv(command[0], command)
         folder.close()
     except Exception:
-        fatal_errors.exit_within(_ABANDON_SECONDS)
+        exits.exit_within(_ABANDON_SECONDS)
         raise
     finally:
         # Cancel the remaining tasks. If one does not stop, exit immediately, because asyncio.run would wait for it

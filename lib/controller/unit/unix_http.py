@@ -22,7 +22,7 @@ import urllib.parse
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
-from dbaccessor.support import fatal_errors
+from dbaccessor.support import exits
 
 log = logging.getLogger(__name__)
 
@@ -209,7 +209,7 @@ class _Server(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
             # With a poll interval of None, the thread sleeps until a client connects or `end` wakes it.
             self.serve_forever(None)  # type: ignore[arg-type]
         except MemoryError:
-            fatal_errors.exit_now(fatal_errors.NO_MEMORY)
+            exits.exit_now(exits.NO_MEMORY)
 
     def end(self) -> None:
         """Make `run` return on its thread."""

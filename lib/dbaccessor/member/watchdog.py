@@ -23,7 +23,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.member.cpu_timer import STACKS_SIGNAL, CpuTimer
-from dbaccessor.support import fatal_errors, ticks
+from dbaccessor.support import exits, ticks
 
 log = logging.getLogger(__name__)
 
@@ -135,7 +135,7 @@ def _resident_gib() -> float:
 
 
 def _kill_process(used_seconds: float) -> NoReturn:
-    fatal_errors.exit_now(
+    exits.exit_now(
         f"the watchdog is killing this member because libdqlite has used {used_seconds:.0f} s of CPU time without"
         " returning to its loop; look for a statement that takes that long to compile, such as one on deeply nested"
         " views"

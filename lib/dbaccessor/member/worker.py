@@ -37,7 +37,7 @@ from dbaccessor.network.raft_terms import Terms
 from dbaccessor.state import directory_lock
 from dbaccessor.state.identity import Identity
 from dbaccessor.status import Status, Workers
-from dbaccessor.support import fatal_errors, ticks
+from dbaccessor.support import exits, ticks
 
 log = logging.getLogger(__name__)
 
@@ -91,7 +91,7 @@ class Worker:
                         group.create_task(part.run())
                     await self._keep_deciding()
             except Exception:
-                fatal_errors.exit_within(_EXIT_SECONDS)
+                exits.exit_within(_EXIT_SECONDS)
                 raise
             finally:
                 parts.databases.close()

@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future
 from typing import Any, TypeVar
 
-from dbaccessor.support import fatal_errors
+from dbaccessor.support import exits
 
 _T = TypeVar("_T")
 
@@ -25,7 +25,7 @@ class ProxyThread:
 
     def start(self) -> None:
         self.loop = asyncio.new_event_loop()
-        fatal_errors.watch_loop(self.loop)
+        exits.watch_loop(self.loop)
         self._thread.start()
         self.loop.call_soon_threadsafe(self._start_background)
 

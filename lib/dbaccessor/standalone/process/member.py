@@ -35,7 +35,7 @@ from dbaccessor.state import socket_server
 from dbaccessor.state.socket_server import Caller
 from dbaccessor.state.store import Store
 from dbaccessor.status import Status, without_node_ids
-from dbaccessor.support import fatal_errors, ticks
+from dbaccessor.support import exits, ticks
 from dbaccessor.support.text import host_port
 
 log = logging.getLogger(__name__)
@@ -138,8 +138,8 @@ class Member:
             loop.add_signal_handler(number, self.clients.must_stop.set)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
         logging.getLogger().addHandler(LogSender(self.clients))
-        fatal_errors.enable()
-        fatal_errors.watch_loop(loop)
+        exits.enable()
+        exits.watch_loop(loop)
         try:
             async with asyncio.TaskGroup() as group:
                 # Register the first client before any other, and before the node can fail.
@@ -148,13 +148,13 @@ class Member:
                 node = group.create_task(self._run_node(functions))
                 await self.clients.must_stop.wait()
                 self._exit_if_moved()
-                fatal_errors.exit_within(_STOP_SECONDS)
+                exits.exit_within(_STOP_SECONDS)
                 node.cancel()
                 await asyncio.wait({node})
                 for task in others:
                     task.cancel()
         except Exception as error:  # noqa: BLE001
-            fatal_errors.exit_within(_STOP_SECONDS)
+            exits.exit_within(_STOP_SECONDS)
             ending = self._report(errors.unwrap_group(error))
         await asyncio.sleep(0)  # Let the last log records be sent.
         self.clients.end(ending)

@@ -7,13 +7,13 @@ from system import preloaded
 
 PREAMBLE = """
 import asyncio, os, resource, socket, threading, time
-from dbaccessor.support import fatal_errors
+from dbaccessor.support import exits
 def fail(kind):
     raise kind
 """
 LOST_CALLBACK = """
 async def main():
-    fatal_errors.watch_loop(loop := asyncio.get_running_loop())
+    exits.watch_loop(loop := asyncio.get_running_loop())
     loop.call_soon(fail, MemoryError)
     await asyncio.sleep(0)
 asyncio.run(main())
@@ -27,7 +27,7 @@ def run(program):
 
 def test_thread_that_dies_while_it_starts_exits_the_process():
     done = run("""
-fatal_errors.enable()
+exits.enable()
 thread = threading.Thread(target=int)
 thread.start()
 thread.join()
@@ -46,7 +46,7 @@ def test_other_unraisable_exceptions_are_printed():
 import sys
 printed = threading.Event()
 sys.unraisablehook = lambda event: (sys.__unraisablehook__(event), printed.set())
-fatal_errors.enable()
+exits.enable()
 type("Broken", (), {"__del__": lambda _: fail(ValueError)})()
 assert printed.wait(30)
 """)
@@ -56,18 +56,18 @@ assert printed.wait(30)
 
 
 def test_callback_without_memory_exits_only_a_daemon():
-    assert "ran out of memory" in run("fatal_errors.enable()" + LOST_CALLBACK).stderr
-    assert run("fatal_errors.exit_within(0.0)" + LOST_CALLBACK).returncode == 0
+    assert "ran out of memory" in run("exits.enable()" + LOST_CALLBACK).stderr
+    assert run("exits.exit_within(0.0)" + LOST_CALLBACK).returncode == 0
 
 
 def test_plugins_callback_without_memory_does_not_exit_controllerd():
     done = run("""
 from controller.plugins import isolation
 async def main():
-    fatal_errors.watch_loop(loop := asyncio.get_running_loop(), isolation.is_plugin_callback)
+    exits.watch_loop(loop := asyncio.get_running_loop(), isolation.is_plugin_callback)
     isolation.Isolation("greedy").call(loop.call_soon, bytearray, 1 << 50)
     await asyncio.sleep(0)
-fatal_errors.enable()
+exits.enable()
 isolation.run(main())
 """)
 
@@ -79,8 +79,8 @@ def test_process_that_does_not_stop_in_time_exits_although_a_log_handler_is_bloc
     done = run("""
 import logging
 (handler := logging.StreamHandler()).acquire()
-fatal_errors.enable()
-fatal_errors.exit_within(0.01)
+exits.enable()
+exits.exit_within(0.01)
 threading.Event().wait()
 """)
 
@@ -91,13 +91,13 @@ threading.Event().wait()
 def test_failure_to_accept_connections_is_logged_once():
     done = run("""
 async def main():
-    fatal_errors.watch_loop(asyncio.get_running_loop())
+    exits.watch_loop(asyncio.get_running_loop())
     server = await asyncio.start_server(print, "127.0.0.1")
     client = socket.create_connection(server.sockets[0].getsockname())
     resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
     await asyncio.sleep(0.01)
     os._exit(0)
-fatal_errors.enable()
+exits.enable()
 asyncio.run(main())
 """)
 
