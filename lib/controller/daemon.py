@@ -71,7 +71,7 @@ from dbaccessor.network.handshake import Outcome
 from dbaccessor.state import backup_times, directory_lock
 from dbaccessor.state.reading import NewerFile
 from dbaccessor.status import Workers
-from dbaccessor.support import exits, log_stream
+from dbaccessor.support import exits
 
 log = logging.getLogger("controllerd")
 
@@ -327,7 +327,6 @@ def main(arguments: list[str] | None = None) -> int:
         options.state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         library = native.load()
         watchdog.enable()
-        watchdog.limit_crash_reports()
         kernel_aio.require()
         udf_loader.load_for_applications()
         with directory_lock.sole_owner(options.state_dir):
@@ -346,8 +345,7 @@ def main(arguments: list[str] | None = None) -> int:
         return _exit_status(1)
     except Fatal as error:
         log.error("controllerd is exiting: %s", error, exc_info=error.__cause__)
-        logging.shutdown()
-        os._exit(1)  # The node may still be running, and an ordinary exit would wait for its threads.
+        exits.exit_now(1)  # The node may still be running.
     return _exit_status(0)
 
 
@@ -358,8 +356,7 @@ def _exit_status(status: int) -> int:
     """
     if isolation.has_busy_threads():
         log.warning("exiting while plugin threads are still running")
-        logging.shutdown()
-        os._exit(status)
+        exits.exit_now(status)
     return status
 
 
@@ -388,13 +385,12 @@ async def _run(
         if await Daemon(state_dir, start_permit, library, folder, launcher).run():
             # The node has stopped. Do not wait for the old package's tasks and threads, which may never end.
             log.info("restarting controllerd")
-            log_stream.drain()
             if confinement.is_managed():
-                os._exit(0)
-            os.execv(command[0], command)
+                exits.exit_now(0)
+            exits.restart(command)
         folder.close()
     except Exception:
-        exits.exit_within(_ABANDON_SECONDS)
+        exits.begin_stop(has_failed=True)
         raise
     finally:
         # Cancel the remaining tasks. If one does not stop, exit immediately, because asyncio.run would wait for it
@@ -408,8 +404,7 @@ async def _run(
                 "exiting while these tasks are still running: %s",
                 ", ".join(sorted(task.get_name() for task in pending)),
             )
-            logging.shutdown()
-            os._exit(1)
+            exits.exit_now(1)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -22,6 +21,7 @@ from dbaccessor.epoch import Epoch
 from dbaccessor.member import worker as db_worker
 from dbaccessor.state.identity import Identity
 from dbaccessor.status import Absence, Workers
+from dbaccessor.support import exits
 
 log = logging.getLogger(__name__)
 
@@ -80,8 +80,7 @@ class Node:
         if self.worker.stuck:
             # A thread is blocked in libdqlite permanently, so the process cannot exit normally.
             log.error("the node did not stop; controllerd is exiting without waiting for it")
-            logging.shutdown()
-            os._exit(1)
+            exits.exit_now(1)
 
     def _absence(self) -> Absence:
         if hold.is_held(self.state_dir):

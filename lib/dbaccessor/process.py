@@ -5,9 +5,10 @@ from __future__ import annotations
 import contextlib
 import gc
 import logging
-import os
 import sys
 from collections.abc import Iterator
+
+from dbaccessor.support import exits
 
 log = logging.getLogger(__name__)
 
@@ -42,5 +43,4 @@ def ends_on_error() -> Iterator[None]:
         yield
     except Exception:
         log.critical("this process is exiting because of the following error:", exc_info=True)
-        logging.shutdown()
-        os._exit(1)
+        exits.exit_now(1)

@@ -209,7 +209,7 @@ class _Server(socketserver.ThreadingMixIn, socketserver.UnixStreamServer):
             # With a poll interval of None, the thread sleeps until a client connects or `end` wakes it.
             self.serve_forever(None)  # type: ignore[arg-type]
         except MemoryError:
-            exits.exit_now(exits.NO_MEMORY)
+            exits.abort(exits.NO_MEMORY)
 
     def end(self) -> None:
         """Make `run` return on its thread."""

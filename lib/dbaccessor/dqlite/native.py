@@ -36,7 +36,7 @@ void dbaccessor_pace_snapshots(dqlite_node *n, unsigned threshold, unsigned trai
 
 const char *dbaccessor_disk_failure(dqlite_node *n);
 bool dbaccessor_raft_has_stopped(dqlite_node *n);
-void dbaccessor_limit_crash_report(int number);
+void dbaccessor_limit_crash_report(int number, const char *last_message);
 
 int dqlite_node_create(dqlite_node_id id, const char *address, const char *data_dir, dqlite_node **n);
 void dqlite_node_destroy(dqlite_node *n);

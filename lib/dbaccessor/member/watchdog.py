@@ -1,7 +1,7 @@
-"""Kills a member that is using CPU time while one of its two loops is stuck, so that it gets restarted.
+"""Detects a member that is using CPU time while one of its two loops is stuck. `support/exits.py` then ends it.
 
 Such a member responds to nothing, but still holds its directory and its port. The event loop may be stuck in a call
-that holds the GIL, so a `CpuTimer` guards it. The event loop in turn watches libdqlite's loop.
+that holds the GIL, so it keeps renewing a limit on CPU time. The event loop in turn watches libdqlite's loop.
 
 Only CPU time counts, so a member survives any pause. The watchdog is suspended while the node is not running, because
 loading and repairing data can take arbitrarily long.
@@ -11,9 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
-import signal
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -22,10 +20,7 @@ from typing import Final, NoReturn
 from dbaccessor import errors
 from dbaccessor.dqlite import native
 from dbaccessor.dqlite.local_node import LocalNode
-from dbaccessor.member.cpu_timer import STACKS_SIGNAL, CpuTimer
 from dbaccessor.support import exits, ticks
-
-log = logging.getLogger(__name__)
 
 MIN_SECONDS = 30.0
 # All databases are in memory, and a snapshot or a commit takes a few seconds per GiB in a single loop iteration.
@@ -33,35 +28,16 @@ _SECONDS_PER_GIB = 60.0
 _POLL_SECONDS = 1.0
 # Keep one request open to a busy node. A series of short ones would all fail if its iterations were merely slow.
 _ANSWER_SECONDS: Final = 24 * 3600.0
-_REPORTED_SIGNALS: Final = (signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV, STACKS_SIGNAL)
-_STUCK_EVENT_LOOP: Final = (
-    "the watchdog is killing this member because it is using CPU time while its event loop is blocked; the stacks"
-    " above show the blocking call"
-)
-
-_timer: CpuTimer | None = None
 
 
 def enable() -> None:
-    """Allow the watchdog to kill this process. Call this only in a process that is dedicated to its member."""
-    global _timer
-    try:
-        _timer = _timer or CpuTimer(_STUCK_EVENT_LOOP)
-    except OSError as error:
-        log.warning("this member is running without a watchdog because no CPU timer is available: %s", error)
-
-
-def limit_crash_reports() -> None:
-    """Exit even if a stack dump blocks on stderr. Call this after enabling `faulthandler` and the watchdog."""
-    library = native.load()
-    for number in _REPORTED_SIGNALS:
-        library.c.dbaccessor_limit_crash_report(number)
+    """Allow the watchdog to kill this process, which must be dedicated to its member. Enable `faulthandler` first."""
+    exits.enable_crash_limits(native.load().c.dbaccessor_limit_crash_report)
 
 
 def suspend() -> None:
     """Suspend the watchdog when the node stops. It resumes when a node is running again."""
-    if _timer is not None:
-        _timer.cancel()
+    exits.limit_cpu_time(0)
 
 
 class Watchdog:
@@ -75,13 +51,13 @@ class Watchdog:
         self._limit_seconds = MIN_SECONDS
 
     async def run(self) -> None:
-        if _timer is None:
+        if not exits.can_limit_cpu_time():
             return
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._keep_resetting(_timer))
+            group.create_task(self._keep_resetting())
             group.create_task(self._watch_nodes())
 
-    async def _keep_resetting(self, timer: CpuTimer) -> None:
+    async def _keep_resetting(self) -> None:
         # Queries keep other cores busy while the event loop sleeps, or waits for the disk.
         spare_seconds = 2 * _POLL_SECONDS * len(os.sched_getaffinity(0))
         while True:
@@ -92,7 +68,7 @@ class Watchdog:
             with contextlib.suppress(OSError):  # No file descriptor is available.
                 self._limit_seconds = max(self._limit_seconds, MIN_SECONDS + _SECONDS_PER_GIB * _resident_gib())
             if self._node() is not None:
-                timer.start(self._limit_seconds * max(1, busy_cores) + spare_seconds)
+                exits.limit_cpu_time(self._limit_seconds * max(1, busy_cores) + spare_seconds)
 
     async def _watch_nodes(self) -> None:
         while True:
@@ -135,7 +111,7 @@ def _resident_gib() -> float:
 
 
 def _kill_process(used_seconds: float) -> NoReturn:
-    exits.exit_now(
+    exits.abort(
         f"the watchdog is killing this member because libdqlite has used {used_seconds:.0f} s of CPU time without"
         " returning to its loop; look for a statement that takes that long to compile, such as one on deeply nested"
         " views"

@@ -94,6 +94,7 @@ class Parts:
         self._create_steps(StartPermit(start_permit, self.store.data_dir), workers)
         self._create_reports(request_hook, workers)
         self.background = self._create_background()
+        self.optional = self._create_optional()
 
     def _create_network(self) -> None:
         """Create the transport, and the parts that handle the state exchanged over it."""
@@ -285,7 +286,7 @@ class Parts:
         )
 
     def _create_background(self) -> tuple[Watch, ...]:
-        """Return the parts that run concurrently with the worker's loop, each in its own task."""
+        """Return the parts that run concurrently with the worker's loop, and without which the member must stop."""
         return (
             self.peers,
             self.addresses,
@@ -295,12 +296,17 @@ class Parts:
             self._duties,
             self.charm_hooks,
             self._wal,
+            Watchdog(lambda: self.node.local),
+        )
+
+    def _create_optional(self) -> tuple[Watch, ...]:
+        """Return the concurrent parts that only affect speed, memory or reports. One that fails is restarted."""
+        return (
             SnapshotWriting(self.store.data_dir, self.node.pace_snapshots),
             self.database_sizes,
             DeletedDatabases(
                 databases=self.databases, cluster_view=self.cluster_view, commit_index=self.node.commit_index
             ),
-            Watchdog(lambda: self.node.local),
         )
 
     def _epoch(self) -> Epoch | None:

@@ -37,15 +37,13 @@ from dbaccessor.network.raft_terms import Terms
 from dbaccessor.state import directory_lock
 from dbaccessor.state.identity import Identity
 from dbaccessor.status import Status, Workers
-from dbaccessor.support import exits, ticks
+from dbaccessor.support import exits, optional_tasks, ticks
 
 log = logging.getLogger(__name__)
 
 _TICK_SECONDS = 0.25
 _CONF_SECONDS = 2.0
 _RETRY_SECONDS = 1.0
-# Stopping in an orderly way may depend on the very part that has failed.
-_EXIT_SECONDS = 30.0
 
 
 class Worker:
@@ -89,9 +87,11 @@ class Worker:
                 async with asyncio.TaskGroup() as group:
                     for part in parts.background:
                         group.create_task(part.run())
+                    for part in parts.optional:
+                        group.create_task(optional_tasks.keep_running(part.run))
                     await self._keep_deciding()
             except Exception:
-                exits.exit_within(_EXIT_SECONDS)
+                exits.begin_stop(has_failed=True)
                 raise
             finally:
                 parts.databases.close()

@@ -8,16 +8,20 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future
 from typing import Any, TypeVar
 
-from dbaccessor.support import exits
+from dbaccessor.support import exits, optional_tasks
 
 _T = TypeVar("_T")
 
 
 class ProxyThread:
-    """Owns the tasks that serve the proxy's connections, and those in `background`. Fill that list before `start`."""
+    """Owns the tasks that serve the proxy's connections, and those in `background` and `optional`.
+
+    Fill both lists before `start`. If a task in `background` fails, the member stops. One in `optional` is restarted.
+    """
 
     def __init__(self) -> None:
         self.background: list[Callable[[], Coroutine[Any, Any, None]]] = []
+        self.optional: list[Callable[[], Coroutine[Any, Any, None]]] = []
         self.serving: set[asyncio.Task[None]] = set()
         self._thread = threading.Thread(target=self._run, name="dqlite-proxy", daemon=True)
         self._background_tasks: list[asyncio.Task[None]] = []
@@ -88,6 +92,7 @@ class ProxyThread:
 
     def _start_background(self) -> None:
         self._background_tasks = [self.start_essential_task(work()) for work in self.background]
+        self._background_tasks += [self.loop.create_task(optional_tasks.keep_running(work)) for work in self.optional]
 
     def _record_failure(self, task: asyncio.Task[None]) -> None:
         if not task.cancelled():

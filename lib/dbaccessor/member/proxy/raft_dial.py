@@ -63,7 +63,7 @@ class RaftDialer:
         self.dead_links = DeadLinks()
         # The process at the other end of each open connection. Only the proxy's thread may use this.
         self.processes: dict[asyncio.Task[None], str] = {}
-        thread.background.append(self.dead_links.watch)
+        thread.optional.append(self.dead_links.watch)
 
     def stop(self) -> None:
         """Disable retries in `connect` until `resume` is called."""

@@ -56,8 +56,7 @@ def create(
         stored=traffic.stored_by,
         on_unparsed=traffic.record_unparsed,
     )
-    proxy.thread.background.append(lambda: election.watch(terms))
-    proxy.thread.background.append(lambda: election.stay_connected(terms))
+    proxy.thread.optional += [lambda: election.watch(terms), lambda: election.stay_connected(terms)]
     return Transport(dialer, proxy, raft_dialer)
 
 

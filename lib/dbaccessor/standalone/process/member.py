@@ -35,7 +35,7 @@ from dbaccessor.state import socket_server
 from dbaccessor.state.socket_server import Caller
 from dbaccessor.state.store import Store
 from dbaccessor.status import Status, without_node_ids
-from dbaccessor.support import exits, ticks
+from dbaccessor.support import exits, optional_tasks, ticks
 from dbaccessor.support.text import host_port
 
 log = logging.getLogger(__name__)
@@ -54,7 +54,6 @@ _BOOTSTRAP_ALONE_WARNING = (
     " existing cluster, stop it, move %s away, and start it with all members in `members`"
 )
 _RENEWAL_SECONDS = 24 * 3600.0
-_STOP_SECONDS = 40.0
 
 
 def run_for_clients(
@@ -68,7 +67,7 @@ def run_for_clients(
         with contextlib.suppress(TimeoutError):  # A frozen program must not keep others out of the directory.
             hello = messages.decode(await caller.read_first_line())
         if not isinstance(hello, Hello):
-            os._exit(1)
+            exits.exit_now(1)
         member = Member(unpack(hello.settings), state_dir, hello)
         await member.run(lock, clients_socket, hello.functions, lambda: member.clients.serve(caller, hello))
 
@@ -144,24 +143,23 @@ class Member:
             async with asyncio.TaskGroup() as group:
                 # Register the first client before any other, and before the node can fail.
                 others = [group.create_task(companion()), group.create_task(self._serve_clients(clients_socket))]
-                others.append(group.create_task(self._warn_of_waits()))
+                others.append(group.create_task(optional_tasks.keep_running(self._warn_of_waits)))
                 node = group.create_task(self._run_node(functions))
                 await self.clients.must_stop.wait()
                 self._exit_if_moved()
-                exits.exit_within(_STOP_SECONDS)
+                exits.begin_stop()
                 node.cancel()
                 await asyncio.wait({node})
                 for task in others:
                     task.cancel()
         except Exception as error:  # noqa: BLE001
-            exits.exit_within(_STOP_SECONDS)
+            exits.begin_stop(has_failed=True)
             ending = self._report(errors.unwrap_group(error))
         await asyncio.sleep(0)  # Let the last log records be sent.
         self.clients.end(ending)
         if not ending.error:  # After a failure the node may still be running, so hold the lock until exit.
             lock.close()
-        logging.shutdown()
-        os._exit(bool(ending.error))  # An ordinary exit would wait for a thread that is stuck in libdqlite.
+        exits.exit_now(1 if ending.error else 0)
 
     def _report(self, error: BaseException) -> Ending:
         is_expected = isinstance(error, errors.DbAccessorError | BadConf | authority.NotDone | OSError)
@@ -206,7 +204,7 @@ class Member:
             with contextlib.suppress(OSError):
                 if os.path.samestat(self._lock_file, (self._state_dir / sockets.LOCK).stat()):
                     return
-            os._exit(0)
+            exits.exit_now(0)
 
     async def _run_node(self, functions: tuple[str, ...]) -> None:
         process_limits.apply()
@@ -231,7 +229,6 @@ class Member:
         self._wait_reason = ""
         process.prepare()
         watchdog.enable()
-        watchdog.limit_crash_reports()
         while True:
             renamed = await self._run_until_renamed()
             if Store(self._state_dir).is_blank():

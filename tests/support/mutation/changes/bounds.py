@@ -26,8 +26,8 @@ CHANGES = (
     ),
     Change(
         "the watchdog leaves a member frozen behind the GIL",
-        "dbaccessor.member.cpu_timer:CpuTimer.start",
-        "lambda self, cpu_seconds: None",
+        "dbaccessor.support.exits:limit_cpu_time",
+        "lambda seconds: None",
         "tests/functional/dbaccessor/standalone/test_watchdog.py::test_call_that_holds_the_gil_makes_the_member_exit",
     ),
     Change(

@@ -1,7 +1,9 @@
 """A daemon exits after an error that would leave it hanging, but a user's program doesn't."""
 
+import re
 import subprocess
 import sys
+from pathlib import Path
 
 from system import preloaded
 
@@ -57,7 +59,7 @@ assert printed.wait(30)
 
 def test_callback_without_memory_exits_only_a_daemon():
     assert "ran out of memory" in run("exits.enable()" + LOST_CALLBACK).stderr
-    assert run("exits.exit_within(0.0)" + LOST_CALLBACK).returncode == 0
+    assert run("exits._STOP_SECONDS = 0.0; exits.begin_stop()" + LOST_CALLBACK).returncode == 0
 
 
 def test_plugins_callback_without_memory_does_not_exit_controllerd():
@@ -80,12 +82,69 @@ def test_process_that_does_not_stop_in_time_exits_although_a_log_handler_is_bloc
 import logging
 (handler := logging.StreamHandler()).acquire()
 exits.enable()
-exits.exit_within(0.01)
+exits._FAILURE_SECONDS = 0.01
+exits.begin_stop(has_failed=True)
 threading.Event().wait()
 """)
 
     assert done.returncode == 1
     assert "did not stop in time" in done.stderr
+
+
+LIMITS_CPU_TIME = """
+import signal
+from dbaccessor.member import watchdog
+watchdog.enable()
+def burn(seconds):
+    end = time.process_time() + seconds
+    while time.process_time() < end:
+        pass
+"""
+
+
+def test_process_that_renews_its_cpu_limit_just_in_time_has_no_exit_pending():
+    done = run(f"""{LIMITS_CPU_TIME}
+exits.limit_cpu_time(0.4)
+burn(0.3)
+exits.limit_cpu_time(60)
+burn(0.4)
+assert signal.alarm(0) == 0
+""")
+
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_process_exits_as_soon_as_its_stacks_are_dumped():
+    done = run(f"{LIMITS_CPU_TIME}exits.limit_cpu_time(0.05); burn(0.25)")
+
+    assert done.returncode == 1
+    assert re.search("in burn.*event loop is blocked", done.stderr, re.DOTALL)
+
+
+def test_restarted_process_has_no_cpu_limit():
+    done = run(f"""{LIMITS_CPU_TIME}
+import sys
+exits.limit_cpu_time(60)
+exits.restart([sys.executable, "-c", "import signal; print(signal.getitimer(signal.ITIMER_PROF)[0])"])
+""")
+
+    assert done.stdout == "0.0\n"
+
+
+def test_only_this_module_exits_a_daemon():
+    library = Path(__file__).parents[4] / "lib"
+    calls = re.compile(r"\bos\.(_exit|abort|exec\w+)\(|signal\.(alarm|setitimer)\(")
+
+    callers = {path.relative_to(library).as_posix() for path in library.rglob("*.py") if calls.search(path.read_text())}
+
+    assert callers == {
+        "dbaccessor/support/exits.py",
+        # These are the main programs of other processes.
+        "dbaccessor/embedded/launcher.py",
+        "controller/jobs/runner.py",
+        "controller/plugins/import_check.py",
+        "dbaccessor/frameworks/matching/matcher.py",
+    }
 
 
 def test_failure_to_accept_connections_is_logged_once():
