@@ -1,13 +1,12 @@
 """A stderr for daemons that never blocks on its reader.
 
 A thread does the writing. While the reader keeps up, each write waits for that thread, so a crash loses no line.
-Otherwise lines are queued, and dropped once the queue is full. O_NONBLOCK is not an option, because it would also apply
-to every other process that shares the descriptor.
+Otherwise lines are queued, and the oldest are dropped once the queue is full. O_NONBLOCK is not an option, because it
+would also apply to every other process that shares the descriptor.
 """
 
 from __future__ import annotations
 
-import collections
 import io
 import logging
 import os
@@ -15,10 +14,10 @@ import select
 import sys
 import threading
 import time
-from collections.abc import Callable
 from typing import Any, Final
 
-DROPPED: Final = "%d log lines were dropped because the log was not being read"
+from dbaccessor.support.log_queue import LogQueue
+
 MAX_QUEUED_BYTES: Final = 1 << 20
 # How long a write waits for the thread. After a timeout, no write waits again until the queue is empty.
 _WRITE_SECONDS: Final = 0.25
@@ -39,7 +38,7 @@ def start(formatter: logging.Formatter) -> logging.Handler:
     if original is None or original is not sys.stderr:
         handler = logging.StreamHandler()
     else:
-        _stream = LogStream(original.fileno(), lambda count: _describe_dropped(formatter, count))
+        _stream = LogStream(original.fileno(), formatter)
         sys.stderr = io.TextIOWrapper(_stream, original.encoding, "backslashreplace", write_through=True)
         if sys.stdout is not None and sys.stdout is sys.__stdout__ and os.path.sameopenfile(1, 2):
             sys.stdout = sys.stderr
@@ -54,19 +53,24 @@ def drain() -> None:
         _stream.drain()
 
 
+def is_writable(descriptor: int, timeout_ms: int | None = 0) -> bool:
+    """Return whether a write would make progress or fail, rather than block."""
+    poller = select.poll()
+    poller.register(descriptor, select.POLLOUT)
+    return bool(poller.poll(timeout_ms))
+
+
 class LogStream(io.RawIOBase):
-    """Writes to a descriptor from a thread. `describe_dropped` returns the line that replaces a number of lines."""
+    """Writes to a descriptor from a thread. `formatter` formats the warning about dropped lines."""
 
     name = "<stderr>"
 
-    def __init__(self, descriptor: int, describe_dropped: Callable[[int], bytes]) -> None:
+    def __init__(self, descriptor: int, formatter: logging.Formatter) -> None:
         self._descriptor = descriptor
-        self._describe_dropped = describe_dropped
+        self._formatter = formatter
         self._pid = os.getpid()
         self._changed = threading.Condition()
-        self._queue: collections.deque[bytes] = collections.deque()
-        self._queued_bytes = 0
-        self._dropped_lines = 0
+        self._queue = LogQueue[bytes](MAX_QUEUED_BYTES, len, lambda data: data.count(b"\n"))
         self._is_writing = False
         self._is_stalled = False
         threading.Thread(target=self._run, name="log-writer", daemon=True).start()
@@ -83,18 +87,15 @@ class LogStream(io.RawIOBase):
     def write(self, buffer: Any) -> int:
         data = bytes(buffer)
         if not self._has_thread():
-            if self._poll(0):
+            if is_writable(self._descriptor):
                 self._write_all(data)
             return len(data)
         with self._changed:
-            if self._dropped_lines or self._queued_bytes >= MAX_QUEUED_BYTES:
-                self._dropped_lines += data.count(b"\n")
-                return len(data)
-            self._queue.append(data)
-            self._queued_bytes += len(data)
+            self._queue.put(data)
             self._changed.notify_all()
             if not self._is_stalled:
-                self._is_stalled = not (self._poll(0) and self._changed.wait_for(self._is_idle, _WRITE_SECONDS))
+                keeps_up = is_writable(self._descriptor) and self._changed.wait_for(self._is_idle, _WRITE_SECONDS)
+                self._is_stalled = not keeps_up
         return len(data)
 
     def drain(self) -> None:
@@ -108,24 +109,21 @@ class LogStream(io.RawIOBase):
         return os.getpid() == self._pid and not sys.is_finalizing()
 
     def _is_idle(self) -> bool:
-        return not (self._queue or self._dropped_lines or self._is_writing)
+        return not (self._queue or self._is_writing)
 
     def _run(self) -> None:
-        # The lines that were dropped or rejected, and that the log has yet to report.
-        lost_lines = 0
         while True:
             try:
-                data, dropped_lines = self._take()
-                lost_lines += dropped_lines
-                if lost_lines and self._write_all(self._describe_dropped(lost_lines)):
-                    lost_lines = 0
+                data = self._take()
+                self._queue.report_dropped(self._write_warning)
                 if not self._write_all(data):
-                    lost_lines += data.count(b"\n")
+                    with self._changed:
+                        self._queue.drop(data)
             except MemoryError:
                 time.sleep(_WRITE_SECONDS)
 
-    def _take(self) -> tuple[bytes, int]:
-        """Wait for the next data or, after the last data, for the number of lines that were dropped behind it."""
+    def _take(self) -> bytes:
+        """Wait for the next data."""
         with self._changed:
             self._is_writing = False
             while self._is_idle():
@@ -133,12 +131,11 @@ class LogStream(io.RawIOBase):
                 self._changed.notify_all()
                 self._changed.wait()
             self._is_writing = True
-            if self._queue:
-                self._queued_bytes -= len(self._queue[0])
-                return self._queue.popleft(), 0
-            dropped_lines = self._dropped_lines
-            self._dropped_lines = 0
-            return b"", dropped_lines
+            return self._queue.take()
+
+    def _write_warning(self, message: str) -> bool:
+        record = logging.LogRecord(__name__, logging.WARNING, __file__, 0, message, None, None)
+        return self._write_all(f"{self._formatter.format(record)}\n".encode())
 
     def _write_all(self, data: bytes) -> bool:
         """Block until the data is written. Return False if the reader has exited, or the log's disk is full."""
@@ -146,16 +143,10 @@ class LogStream(io.RawIOBase):
             try:
                 data = data[os.write(self._descriptor, data) :]
             except BlockingIOError:
-                self._poll(None)
+                is_writable(self._descriptor, None)
             except OSError:
                 return False
         return True
-
-    def _poll(self, timeout_ms: int | None) -> bool:
-        """Return whether a write would make progress or fail, rather than block."""
-        poller = select.poll()
-        poller.register(self._descriptor, select.POLLOUT)
-        return bool(poller.poll(timeout_ms))
 
 
 class _Handler(logging.Handler):
@@ -180,8 +171,3 @@ class _Handler(logging.Handler):
     def close(self) -> None:
         self._stream.drain()
         super().close()
-
-
-def _describe_dropped(formatter: logging.Formatter, count: int) -> bytes:
-    record = logging.LogRecord(__name__, logging.WARNING, __file__, 0, DROPPED, (count,), None)
-    return f"{formatter.format(record)}\n".encode()

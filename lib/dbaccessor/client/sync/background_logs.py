@@ -2,32 +2,35 @@
 
 A handler may write to the database, and then holds its lock while it waits for one of these threads. If that thread
 logged directly, the two would deadlock, so a separate thread passes their records to the handlers.
+
+That thread waits until the handlers' streams are writable. If it blocked inside a handler instead, it would hold locks
+that the program needs in order to exit.
 """
 
 from __future__ import annotations
 
 import _thread
-import collections
 import contextlib
 import logging
+import math
 import sys
 import threading
 import time
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
-from dbaccessor.support import fork_hooks
-from dbaccessor.support.log_stream import DROPPED
+from dbaccessor.support import fork_hooks, log_stream
+from dbaccessor.support.log_queue import LogQueue
 
 _MAX_RECORDS: Final = 10_000
 _PAUSE_SECONDS: Final = 0.005
+_STALLED_SECONDS: Final = 0.1
 _PACKAGES: Final = ("asyncio", "dbaccessor")
 
 _threads: set[int] = set()
-_records: collections.deque[logging.LogRecord] = collections.deque(maxlen=_MAX_RECORDS)
+_records = LogQueue[logging.LogRecord](_MAX_RECORDS)
 # Contains one entry while a thread is forwarding records. Unlike a lock, this also works across gevent's threads.
 _forwarder: dict[str, object] = {}
-_dropped_count = 0
 
 
 @contextlib.contextmanager
@@ -61,16 +64,13 @@ def flush(seconds: float) -> None:
         if _forwarder or _start():
             time.sleep(_PAUSE_SECONDS)
         else:
-            _forward_records()
+            _forward_records(deadline)
 
 
 def _filter_record(record: logging.LogRecord) -> bool:
-    global _dropped_count
     if threading.get_ident() not in _threads:
         return True
-    if len(_records) == _records.maxlen:
-        _dropped_count += 1
-    _records.append(record)
+    _records.put(record)
     if not _forwarder:
         _start()
     return False
@@ -83,26 +83,43 @@ def _start() -> bool:
     return False
 
 
-def _forward_records() -> None:
-    global _dropped_count
+def _forward_records(deadline: float = math.inf) -> None:
     token = object()
-    while _records and _forwarder.setdefault("owner", token) is token:
+    while _records and time.monotonic() < deadline and _forwarder.setdefault("owner", token) is token:
         try:
             with contextlib.suppress(Exception):  # A program's filter or handler must not hold up later records.
-                record = _records.popleft()
-                if count := _dropped_count:
-                    _dropped_count -= count
-                    logging.getLogger(__name__).warning(DROPPED, count)
+                if _would_block(_records.first()):
+                    time.sleep(_STALLED_SECONDS)
+                    continue
+                record = _records.take()
+                _records.report_dropped(_warn)
                 logging.getLogger(record.name).handle(record)
         finally:
             _forwarder.clear()
 
 
+def _would_block(record: logging.LogRecord) -> bool:
+    handlers: list[Any] = []
+    logger: logging.Logger | None = logging.getLogger(record.name)
+    while logger is not None:
+        handlers += logger.handlers
+        logger = logger.parent if logger.propagate else None
+    for handler in handlers or [logging.lastResort]:
+        with contextlib.suppress(Exception):  # Not every handler has a stream with a descriptor.
+            if record.levelno >= handler.level and not log_stream.is_writable(handler.stream.fileno()):
+                return True
+    return False
+
+
+def _warn(message: str) -> bool:
+    logging.getLogger(__name__).warning(message)
+    return True
+
+
 def _reset_after_fork() -> None:
-    global _dropped_count
-    _dropped_count = 0
+    global _records
     _threads.clear()
-    _records.clear()
+    _records = LogQueue(_MAX_RECORDS)
     _forwarder.clear()
 
 

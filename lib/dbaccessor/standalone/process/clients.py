@@ -7,7 +7,6 @@ all remaining clients want different arguments or code. Those clients then start
 from __future__ import annotations
 
 import asyncio
-import collections
 import contextlib
 import logging
 import math
@@ -24,7 +23,7 @@ from dbaccessor.standalone import messages
 from dbaccessor.standalone.messages import Ask, Ending, Goodbye, Hello, Log, Replace, ShutdownPolicy, State
 from dbaccessor.standalone.process.log_format import MemberFormatter
 from dbaccessor.state.socket_server import Caller
-from dbaccessor.support.log_stream import DROPPED
+from dbaccessor.support.log_queue import LogQueue
 
 # How long a member waits for the worker that replaces its last client.
 LINGER_SECONDS: Final = 10.0
@@ -52,8 +51,7 @@ class Clients:
         self._sent_states: dict[Caller, State] = {}
         self._connected: set[Caller] = set()
         self._functions: set[str] = set()
-        self._pending_logs: collections.deque[Log] = collections.deque(maxlen=_MAX_PENDING_LOGS)
-        self._dropped_logs = 0
+        self._pending_logs = LogQueue[Log](_MAX_PENDING_LOGS)
         self._stop_at = math.inf
 
     @property
@@ -120,13 +118,13 @@ class Clients:
     def log(self, entry: Log) -> None:
         """Send the entry to one client, so that a server logs it once. Without a client, keep warnings for later."""
         self._send_pending_logs()
-        if self._send_log(entry):
+        has_own_log = self._first_hello is None
+        if self._send_log(entry) or (has_own_log and not self._hellos):
             return
-        is_kept = entry.level >= logging.WARNING
-        if self._hellos and (not is_kept or len(self._pending_logs) == _MAX_PENDING_LOGS):
-            self._dropped_logs += 1
-        if is_kept:
-            self._pending_logs.append(entry)
+        if entry.level >= logging.WARNING:
+            self._pending_logs.put(entry)
+        elif self._hellos:
+            self._pending_logs.drop(entry)
 
     def end(self, ending: Ending) -> None:
         """Announce the exit. A failure is only reported to clients whose arguments match the member's."""
@@ -149,10 +147,9 @@ class Clients:
         return any(caller.send_line(entry) for caller in callers)
 
     def _send_pending_logs(self) -> None:
-        if self._dropped_logs and self._send_log(Log(__name__, logging.WARNING, DROPPED % self._dropped_logs)):
-            self._dropped_logs = 0
-        while self._pending_logs and self._send_log(self._pending_logs[0]):
-            self._pending_logs.popleft()
+        self._pending_logs.report_dropped(lambda message: self._send_log(Log(__name__, logging.WARNING, message)))
+        while self._pending_logs and self._send_log(self._pending_logs.first()):
+            self._pending_logs.take()
 
     def _update_stop_time(self) -> None:
         self.changed.set()
