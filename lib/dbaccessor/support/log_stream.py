@@ -19,8 +19,9 @@ from typing import Any, Final
 from dbaccessor.support.log_queue import LogQueue
 
 MAX_QUEUED_BYTES: Final = 1 << 20
-# How long a write waits for the thread. After a timeout, no write waits again until the queue is empty.
-_WRITE_SECONDS: Final = 0.25
+# How long a write waits for the thread. A starved process can reach this limit on the loop that carries Raft, so it is
+# shorter than a heartbeat interval. After a timeout, no write waits again until the queue is empty.
+_WRITE_SECONDS: Final = 0.05
 _EXIT_SECONDS: Final = 2.0
 
 
