@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from dbaccessor.backup import archive, checking, removed_databases, source_check, sqlite_files
+from dbaccessor.backup import archive, checking, reindexing, removed_databases, source_check, sqlite_files
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import comparison, force_new_cluster
@@ -87,9 +87,14 @@ def restore(
             progress(f"{name}: added to the database list, because the backup's list has no valid entry for it")
         shown.set("compacting the databases")
         compacted = {name: sqlite_files.compact(name, path) for name, path in content.databases.items()}
+        shown.set("rebuilding the indexes")
         for name, path in compacted.items():
+            stale = [
+                f"{name}: {failure}, so queries may miss rows: correct the cause, then run REINDEX"
+                for failure in reindexing.for_members(name, path)
+            ]
             too_large = size_limits.database_warning(name, path.stat().st_size)
-            for warning in filter(None, (too_large, *sqlite_files.collation_warnings(name, path))):
+            for warning in filter(None, (too_large, *sqlite_files.feature_warnings(name, path), *stale)):
                 warnings.append(warning)
                 progress(warning)
         shown.set("writing the data")

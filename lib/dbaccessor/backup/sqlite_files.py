@@ -3,27 +3,25 @@
 from __future__ import annotations
 
 import hashlib
-import itertools
 import re
 import secrets
 import shutil
 import sqlite3
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, sqlite_header
+from dbaccessor.backup import archive, member_sqlite, reindexing, sqlite_header
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.client.aio.namespaces import CREATE_FENCE, FENCE
 from dbaccessor.client.aio.schema import LEDGER_TABLES
 from dbaccessor.dqlite.workarounds import size_limits
-from dbaccessor.sql import column_types, internal_tables, nul_text, statements
+from dbaccessor.sql import column_types, internal_tables, nul_text, page_check, statements
 from dbaccessor.sql.tokens import quoted, split
 
-_COLLATIONS: Final = ("BINARY", "NOCASE", "RTRIM")
 _LARGE_BYTES = 16 << 20
 
 
@@ -31,15 +29,13 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
     """Write a backup into `folder`, with `source` as the database `name`, and return it. Raises Refused or OSError."""
     copy = folder / "import.sqlite"
     backup = folder / "import.tar"
-    try:
+    with _refusing(source):
         _copy(source.resolve(), copy)
-        _vacuum_if_possible(name, copy)
-        with closing(sqlite3.connect(copy, isolation_level=None)) as database:
-            _refuse_empty(database)
-            _refuse_nul(database)
-            _adapt(database)
-    except (sqlite3.Error, UnicodeError, errors.Refused, archive.BadArchive) as error:
-        raise errors.Refused(f"{source} cannot be imported: {archive.explained(error)}") from error
+        _refuse_missing_features(copy)
+        _vacuum(name, copy)
+        _check_and_adapt(copy)
+        if failures := reindexing.for_import(copy):
+            raise errors.Refused(f"with the members' SQLite, {', and '.join(failures)}: correct the rows or the index")
     size = copy.stat().st_size
     with copy.open("rb") as content, backup.open("wb") as out:
         entry = Entry(name=name, size=size, sha256=hashlib.file_digest(content, "sha256").hexdigest())
@@ -51,6 +47,58 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
     return backup
 
 
+def to_loadable(source: Path, folder: Path) -> Path:
+    """Write a verified copy of `source` into `folder`, for `sql_dump`, and return it. Raises Refused or OSError."""
+    copy = folder / "import.sqlite"
+    with _refusing(source):
+        _copy(source.resolve(), copy)
+        _refuse_missing_features(copy)
+        with closing(sqlite3.connect(copy, isolation_level=None)) as database:
+            _refuse_unloadable(database)
+        _check_and_adapt(copy)
+    return copy
+
+
+@contextmanager
+def _refusing(source: Path) -> Iterator[None]:
+    try:
+        yield
+    except errors.LibraryTooOld:
+        raise
+    except (sqlite3.Error, UnicodeError, errors.Refused, archive.BadArchive) as error:
+        raise errors.Refused(f"{source} cannot be imported: {archive.explained(error)}") from error
+
+
+def _check_and_adapt(path: Path) -> None:
+    with closing(sqlite3.connect(path, isolation_level=None)) as database:
+        _refuse_empty(database)
+        _refuse_nul(database)
+        _adapt(database)
+
+
+def _refuse_missing_features(path: Path) -> None:
+    if missing := member_sqlite.missing_features(path):
+        raise errors.Refused(
+            f"members do not have {', '.join(missing)}: remove these uses from the schema, in the program that created"
+            " the file"
+        )
+
+
+def _refuse_unloadable(database: sqlite3.Connection) -> None:
+    """Raise Refused if loading the file's rows into a new database would fail, or give a different database."""
+    encoding, size = database.execute(
+        "SELECT encoding, (page_count - freelist_count) * page_size"
+        " FROM pragma_encoding, pragma_page_count, pragma_freelist_count, pragma_page_size"
+    ).fetchone()
+    remedy = "stop every member and add --put-aside, which replaces all databases"
+    if encoding != "UTF-8":
+        raise errors.Refused(f"a running cluster would convert its {encoding} text, which changes its order: {remedy}")
+    if size > (limit := size_limits.MAX_DATABASE_BYTES):
+        raise errors.Refused(f"it has {size >> 20} MiB, and the limit is {limit >> 20} MiB: VACUUM it, or {remedy}")
+    if damage := page_check.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0]):
+        raise errors.Refused(f"it is damaged: {damage}")
+
+
 def _copy(source: Path, copy: Path) -> None:
     """Copy the committed contents of `source` without modifying it."""
     try:
@@ -59,6 +107,7 @@ def _copy(source: Path, copy: Path) -> None:
             closing(sqlite3.connect(f"{source.as_uri()}?mode=ro", uri=True)) as original,
             closing(sqlite3.connect(copy)) as database,
         ):
+            database.execute("PRAGMA synchronous = OFF")  # The file is temporary.
             # Unlike this, backup() would wait forever for a lock.
             original.execute("BEGIN").execute("SELECT count(*) FROM sqlite_schema")
             original.backup(database)
@@ -68,22 +117,8 @@ def _copy(source: Path, copy: Path) -> None:
         # A writer has crashed. Copy the hot journal too, so that SQLite rolls the copy back when it is opened.
         for suffix in ("-journal", ""):
             shutil.copyfile(f"{source}{suffix}", f"{copy}{suffix}")
-
-
-def _vacuum_if_possible(name: str, path: Path) -> None:
-    """Vacuum the file, unless it has an index with a custom collation, which only the original program can sort."""
-    try:
-        _vacuum(name, path)
-    except sqlite3.OperationalError as error:
-        if "no such collation" not in str(error):
-            raise
-        with closing(sqlite3.connect(path)) as database:
-            if database.execute("PRAGMA page_size").fetchone() != (archive.PAGE_BYTES,):
-                raise errors.Refused(
-                    f"{error}; run PRAGMA page_size = {archive.PAGE_BYTES} and VACUUM in the program that created the"
-                    " file"
-                ) from error
-        archive.check_database(name, path)
+        with closing(sqlite3.connect(copy)) as database:
+            database.execute("SELECT count(*) FROM sqlite_schema")
 
 
 def _refuse_empty(database: sqlite3.Connection) -> None:
@@ -167,22 +202,14 @@ def _declare_missing_functions(database: sqlite3.Connection) -> None:
         database.create_function(name, -1, fail, deterministic=True)
 
 
-def collation_warnings(name: str, path: Path) -> list[str]:
-    """Return a warning for each custom collation in an unpacked database. Nodes only have the built-in ones."""
-    tables_by_collation: dict[str, set[str]] = {}
+def feature_warnings(name: str, path: Path) -> list[str]:
+    """Return a warning if an unpacked database needs a function, collation or module that members lack."""
     # A failure to compute a warning must not stop a restore, whatever the schema contains.
-    with suppress(sqlite3.Error, errors.Refused), closing(archive.open_database(path)) as database:
-        query = "SELECT tbl_name, sql FROM sqlite_schema WHERE instr(lower(sql), 'collate')"
-        for table, sql in database.execute(query):
-            for before, token in itertools.pairwise(split(sql)):
-                if before.is_word("COLLATE") and token.text.upper() not in _COLLATIONS:
-                    tables_by_collation.setdefault(token.text.lower(), set()).add(table)
-    return [
-        f"{name}: members do not have the collation {collation}, so statements that sort, compare or write with it"
-        f" will fail on {', '.join(sorted(tables))}: replace it with NOCASE or BINARY in the program that created the"
-        " file, then import again"
-        for collation, tables in tables_by_collation.items()
-    ]
+    with suppress(sqlite3.Error, UnicodeError):
+        if missing := member_sqlite.missing_features(path):
+            remedy = "export the database, remove these uses from the schema, and import it again"
+            return [f"{name}: members do not have {', '.join(missing)}, so statements may fail: {remedy}"]
+    return []
 
 
 def make_plain(path: Path) -> None:

@@ -20,6 +20,7 @@ from dbaccessor.backup import (
     archive,
     pipes,
     progress,
+    reindexing,
     removed_databases,
     retention,
     sqlite_files,
@@ -116,8 +117,12 @@ def _unpack_plain(backup: Path, database: str, work_dir: Path, file: Path) -> Ma
         raise errors.NoDatabase(f"the backup has no database {database}: set --database to one of {_names(manifest)}")
     try:
         sqlite_files.make_plain(unpacked)
+        failures = reindexing.for_python(unpacked)
     except sqlite3.Error as error:
         raise errors.Refused(f"{database} cannot be exported: {error}") from error
+    for failure in failures:
+        remedy = "run REINDEX in the program that uses the file"
+        print(f"dbaccessor: with SQLite {sqlite3.sqlite_version}, {plain(failure)}: {remedy}", file=sys.stderr)
     unused_space.erase(database, unpacked)  # This also covers the tables just dropped, and backups by older versions.
     unpacked.chmod(0o600)
     files.sync(unpacked)
@@ -155,7 +160,7 @@ def _create_backup(directory: Path, file: Path, only: str | None = None) -> Mani
         raise errors.NotReady(f"the member in {directory} is not running: {remedy} ({error})") from error
 
 
-def _connector(directory: Path) -> OutsideConnector:
+def make_connector(directory: Path) -> OutsideConnector:
     """Return a connector that also works in another container, which shares only the member's volume."""
     connector = settings.parse(directory, None, ()).connector()
     configuration = force_new_cluster.configuration_of(directory)
@@ -170,7 +175,7 @@ def _connector(directory: Path) -> OutsideConnector:
 
 
 async def _download(directory: Path, file: Path, only: str | None, indicator: Progress) -> Manifest:
-    connector = _connector(directory)
+    connector = make_connector(directory)
     local_conf = force_new_cluster.configuration_of(directory)
     assert local_conf is not None
     with (

@@ -6,7 +6,7 @@ import importlib
 import logging
 from typing import Final
 
-from dbaccessor.dqlite.udf_bindings import FUNCTIONS
+from dbaccessor.dqlite.udf_bindings import FUNCTIONS, Functions
 from dbaccessor.dqlite.udf_limits import LIMITS
 from dbaccessor.support import interruptions
 
@@ -41,6 +41,15 @@ def define_on(connection: object) -> None:
     for framework in wanted():
         load(framework)
     for define in tuple(FUNCTIONS.for_sqlite3):
+        define(connection)
+
+
+def define_all_on(connection: object) -> None:
+    """Define every framework's functions on one connection, without loading them for this process's node."""
+    functions = Functions()
+    for module in _MODULES.values():
+        importlib.import_module(module).define(functions)
+    for define in functions.for_sqlite3:
         define(connection)
 
 

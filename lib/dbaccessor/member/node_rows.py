@@ -12,6 +12,7 @@ from dbaccessor.client.aio import schema
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.dqlite.protocol.wire import Parameters
 from dbaccessor.network.handshake import MembershipRequest
+from dbaccessor.sql import computed_indexes
 from dbaccessor.state.identity import Identity, Known
 
 # max() keeps `generation` from decreasing. That column stops a node with an outdated controller.conf from making itself
@@ -58,6 +59,8 @@ async def announce(
 
     async def write(tx: Transaction) -> None:
         lowest_version = await _lowest_version(tx, identity.controller_id)
+        if await schema.definition(tx, "controller_node") is None:  # A new cluster has no indexes to check.
+            await tx.execute(computed_indexes.record_version((await tx.query("SELECT sqlite_version()")).scalar()))
         await schema.apply(tx, patches, own_version=len(patches), lowest_version=lowest_version)
         await _forget_other_cluster(tx, identity.cluster_uuid)
         await tx.execute(_UPSERT, (identity.controller_id, str(identity.dqlite_id), identity.name, address, generation))

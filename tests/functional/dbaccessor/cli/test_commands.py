@@ -14,6 +14,7 @@ import pytest
 import dbaccessor
 from clusters.embedded_members import Members
 from dbaccessor import dbapi
+from dbaccessor.backup import sqlite_files
 from dbaccessor.cli import entry_point
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.embedded import launcher
@@ -203,15 +204,14 @@ def test_recover_uses_the_newest_data_and_refuses_while_there_is_a_leader(run, t
         assert members.connect().execute("SELECT a FROM t").fetchall() == [("old",), ("new",)]
 
 
-def test_a_file_with_a_custom_collation_is_imported_with_a_warning(run, tmp_path):
-    script = """CREATE TABLE plain (a COLLATE NoCase, b COLLATE "binary", c DEFAULT 'COLLATE text');
-        CREATE TABLE t (a COLLATE own); CREATE TABLE u (a); CREATE INDEX i ON u (a COLLATE [OWN])"""
-    source = awkward_content.write(tmp_path / "source", script)
+def test_a_custom_collation_is_refused_by_an_import_but_restored_with_a_warning(run, tmp_path, monkeypatch):
+    source = awkward_content.write(tmp_path / "source", "CREATE TABLE t (a COLLATE own)")
+    words = ("import", tmp_path / "0", source, "--member", "127.82.0.1")
 
-    said = run("import", tmp_path / "0", source, "--member", "127.82.0.1")
-
-    (warning,) = (line for line in said.splitlines() if "collation" in line)
-    assert warning.startswith("main: members do not have the collation own,") and " fail on t, u: replace it" in warning
+    assert "members do not have the collation own (used by t)" in run(*words, status=1)
+    for step in ("_refuse_missing_features", "_vacuum"):  # What remains is a restore.
+        monkeypatch.setattr(sqlite_files, step, lambda *_: None)
+    assert "main: members do not have the collation own (used by t)" in run(*words)
 
 
 def test_a_file_above_the_size_limit_is_imported_with_a_warning(run, tmp_path, monkeypatch):

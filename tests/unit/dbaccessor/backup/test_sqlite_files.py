@@ -10,7 +10,7 @@ from dbaccessor.backup import archive, checking, sqlite_files
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.epoch import Epoch
 from dbaccessor.sql import column_types
-from message_facts import with_facts
+from message_facts import has_facts, with_facts
 from samples import awkward_content
 
 MANIFEST = archive.Manifest(
@@ -38,11 +38,10 @@ def source(request, tmp_path):
     return tmp_path / "source"
 
 
-def test_database_with_custom_function_is_imported_checked_and_restored(source, tmp_path):
-    backup = sqlite_files.to_backup(source, "main", MANIFEST, tmp_path)
+def test_database_with_custom_function_is_checked_and_restored(source):
+    archive.check_database("main", source)
 
-    checking.check(backup)
-    restored = sqlite_files.compact("main", archive.unpack(backup, tmp_path)[1]["main"])
+    restored = sqlite_files.compact("main", source)
 
     with connect(restored) as database:
         assert database.execute("SELECT day FROM t WHERE year(day) = 2026").fetchall() == [("2026-01-02",)]
@@ -203,24 +202,43 @@ def test_import_includes_the_commits_in_a_write_ahead_log(tmp_path, suffixes):
         assert database.execute("SELECT a FROM t").fetchall() == [("new",)]
 
 
-@pytest.mark.parametrize("page_bytes", [4096, 1024])
-def test_import_keeps_the_order_of_a_custom_collation_or_names_the_remedy(tmp_path, page_bytes):
-    def backwards(a, b):
-        return (a < b) - (a > b)
+def _virtual(definition):
+    entry = f"'table', 't', 't', 0, 'CREATE VIRTUAL TABLE t USING {definition}'"
+    return f"PRAGMA writable_schema = ON; INSERT INTO sqlite_schema VALUES ({entry})"
 
-    with connect(tmp_path / "plain") as plain:
-        plain.create_collation("backwards", backwards)
-        plain.executescript(f"PRAGMA page_size = {page_bytes}; CREATE TABLE t (a COLLATE backwards UNIQUE)")
-        plain.execute("INSERT INTO t VALUES ('a'), ('c'), ('b')")
-    if page_bytes != 4096:
-        with pytest.raises(errors.Refused, match="backwards; run PRAGMA page_size = 4096"):
-            sqlite_files.to_backup(tmp_path / "plain", "main", MANIFEST, tmp_path)
-        return
 
-    with exported(sqlite_files.to_backup(tmp_path / "plain", "main", MANIFEST, tmp_path), tmp_path) as database:
-        database.create_collation("backwards", backwards)
-        assert database.execute("SELECT a FROM t ORDER BY a").fetchall() == [("c",), ("b",), ("a",)]
-        assert database.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+@pytest.mark.parametrize(
+    ("script", "features"),
+    [
+        ("CREATE TABLE t (a COLLATE [OWN] CHECK (own(a)))", ["collation own", "function own"]),
+        ("CREATE TABLE t (a); CREATE INDEX i ON t (a COLLATE own) WHERE own(a)", ["function own", "collation own"]),
+        ("CREATE TABLE t (a, b AS (own(a)))", ["function own"]),
+        ("CREATE TABLE t (a DEFAULT (one()), b DEFAULT (other()))", ["function other", "function one"]),
+        ("CREATE TABLE t (a, b); CREATE TRIGGER g AFTER UPDATE OF b ON t BEGIN SELECT own(1); END", ["function own"]),
+        ("CREATE TABLE t (a); CREATE TRIGGER g AFTER DELETE ON t BEGIN SELECT lower(1, 2); END", ["function lower"]),
+        (_virtual("vec0 (v)"), ["module vec0"]),
+        (_virtual("fts5 (v, tokenize = own)"), ["tokenizer own"]),
+        (_virtual("fts4 (v, tokenize=own)"), ["tokenizer own"]),
+    ],
+)
+def test_what_members_lack_is_named_in_the_refusal_of_an_import_and_the_warning_of_a_restore(
+    tmp_path, script, features
+):
+    source = awkward_content.write(tmp_path / "source", script)
+
+    with pytest.raises(errors.Refused, match=with_facts(*features, "used by t")):
+        sqlite_files.to_backup(source, "main", MANIFEST, tmp_path)
+    with pytest.raises(errors.Refused, match=with_facts(*features, "used by t")):
+        sqlite_files.to_loadable(source, tmp_path)
+    assert has_facts(*sqlite_files.feature_warnings("main", source), *features)
+
+
+def test_import_accepts_the_functions_of_frameworks_and_any_function_in_a_view(tmp_path):
+    imported(
+        tmp_path,
+        """CREATE TABLE t (a COLLATE NoCase CHECK (a REGEXP 'b'), b DEFAULT (uuidv4()), c DEFAULT 'own(1) COLLATE own');
+        CREATE VIEW v AS SELECT year(a) FROM t; CREATE VIRTUAL TABLE f USING fts5 (a, tokenize = porter)""",
+    )
 
 
 def unvacuumable(path):
@@ -239,8 +257,9 @@ def fill(path, collation, mode="NONE"):
 
 
 @pytest.mark.parametrize("mode", ["FULL", "INCREMENTAL"])
-@pytest.mark.parametrize(("collation", "mode_after"), [("BINARY", 0), ("own", 2)])
-@pytest.mark.parametrize("is_import", [True, False])
+@pytest.mark.parametrize(
+    ("collation", "mode_after", "is_import"), [("BINARY", 0, True), ("BINARY", 0, False), ("own", 2, False)]
+)
 def test_no_commit_shrinks_an_imported_or_restored_database(tmp_path, mode, collation, mode_after, is_import):
     path = fill(tmp_path / "plain", collation, mode)
     if is_import:
