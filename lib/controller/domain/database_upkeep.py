@@ -48,15 +48,15 @@ async def restore(databases: Databases, file: str, database: str, name: str, con
     if not (database.startswith(PREFIX) and name.startswith(PREFIX)):
         raise errors.Refused(f"{database} is not an application database: the name must begin with {PREFIX}")
     controller = databases.database(CONTROLLER)
-    async with loading.open_source(Path(file), database) as source:
+    async with loading.open_backup(Path(file), database) as (manifest, source):
         backup_records = await asyncio.to_thread(application_databases.read_from_backup, Path(file))
         if backup_records:
             saved = choose_source(backup_records, database, confirm)
         else:
             current_records = await application_databases.records(databases)
-            choose_source(_infer_records(current_records, database, source.manifest.made), database, confirm)
+            choose_source(_infer_records(current_records, database, manifest.made), database, confirm)
             saved = Record(name=database)  # The name's present owner may not be the one whose data was saved.
-        restoring = saved.copied(name, source.manifest.made)
+        restoring = saved.copied(name, manifest.made)
         await controller.run(lambda tx: _reserve(tx, restoring))
         await databases.create(
             name, provided=lambda tx: application_databases.replace(tx, Change(restoring, restoring))

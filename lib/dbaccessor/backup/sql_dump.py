@@ -1,4 +1,4 @@
-"""Generates the SQL that recreates a database from a backup on a running cluster, in small transactions.
+"""Generates the SQL that recreates a database file on a running cluster, in small transactions.
 
 Rowids, AUTOINCREMENT counters and the indexes of virtual tables are preserved. Triggers are created last, so that none
 of them fires. The caller must disable foreign keys.
@@ -8,36 +8,34 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.backup import archive
-from dbaccessor.backup.archive import BadArchive, Manifest
+from dbaccessor.backup import archive, row_batches
 from dbaccessor.sql import internal_tables
 from dbaccessor.sql.parameters import MAX_PARAMETERS
 from dbaccessor.sql.tokens import quoted
-from dbaccessor.sql.values import Value
 
-# Each row may change one page per index. These limits keep transactions short, so that other databases barely wait.
+# Each row may change one page per index. This limit keeps transactions short, so that other databases barely wait.
 _MAX_ENTRIES: Final = 4000
-_MAX_BYTES: Final = 1 << 20
-# Indexes up to this size are built after loading the rows, which is faster. A larger one would make the transaction too
-# large.
-_MAX_LATE_INDEX_BYTES: Final = 16 << 20
+# Indexes up to this size are built after loading the rows, which is much faster. That takes one transaction, and this
+# is about half of the default limit for one.
+_MAX_LATE_INDEX_BYTES: Final = 64 << 20
 # The new database has its own incarnation and its own commit marks.
 _NOT_COPIED: Final = (internal_tables.FENCE, internal_tables.MARKS)
 
 
 @dataclass(frozen=True)
 class Step:
-    """One statement, for one transaction. It inserts `rows` rows with `values`, or has no parameters."""
+    """One statement, for one transaction: either `sql`, or an encoded `request` that inserts `rows` rows."""
 
-    sql: str
-    values: tuple[Value, ...] = ()
+    sql: str = ""
+    request: bytes = b""
     rows: int = 0
+    table: str = ""
 
 
 @dataclass(frozen=True)
@@ -50,39 +48,35 @@ class _Entry:
     sql: str
 
 
-class _RawText(bytes):
-    """A text value that the protocol cannot carry, because it contains a NUL or is not valid UTF-8."""
-
-
 class Dump:
-    """One verified database from a backup. Use it from a single thread, and close it. Raises BadArchive and OSError."""
+    """A verified database file, which may be deleted once it is open. Use it from a single thread, and close it."""
 
-    def __init__(self, file: Path, name: str) -> None:
-        # Delete the directory while the file is open, so that nothing is left behind if the process is killed later.
-        with archive.scratch_folder() as folder:
-            manifest, files = archive.unpack(file, Path(folder), only=name, skims=True)
-            if name not in files:
-                raise BadArchive(f"{file} has no database {name}; it contains {', '.join(files)}")
-            self._file_bytes = files[name].stat().st_size
-            if not self._file_bytes:
-                raise BadArchive(f"the database {name} is empty in {file}: choose another backup")
-            archive.check_database(name, files[name])
-            self._source = archive.open_database(files[name])
-            query = "SELECT type, name, tbl_name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid"
-            self._entries = [_Entry(*row) for row in self._source.execute(query)]
-        self._source.text_factory = _decode
-        self.manifest: Manifest = manifest
+    def __init__(self, file: Path) -> None:
+        self._file_bytes = file.stat().st_size
+        self._source = archive.open_database(file)
+        query = "SELECT type, name, tbl_name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid"
+        self._entries = [_Entry(*row) for row in self._source.execute(query)]
         (self.user_version,) = self._source.execute("PRAGMA user_version").fetchone()
+        self._source.text_factory = bytearray
 
     def close(self) -> None:
         self._source.close()
+
+    def count_rows(self) -> int:
+        """Return roughly how many rows the steps insert."""
+        count = 0
+        for entry in self._entries:
+            if entry.kind == "table" and _is_copied(entry) and not entry.sql.startswith("CREATE VIRTUAL"):
+                with contextlib.suppress(sqlite3.Error):  # `steps` reports it.
+                    count += self._source.execute(f"SELECT count(*) FROM {quoted(entry.name)}").fetchone()[0]
+        return count
 
     def steps(self) -> Iterator[Step]:
         """Yield the steps that copy everything but `user_version`. Raises Refused if Python's SQLite cannot read it."""
         try:
             yield from self._steps()
         except sqlite3.Error as error:
-            raise errors.Refused(f"the backup's database cannot be read: {archive.explained(error)}") from error
+            raise errors.Refused(f"the database to load cannot be read: {archive.explained(error)}") from error
 
     def _steps(self) -> Iterator[Step]:
         tables = [entry for entry in self._entries if entry.kind == "table" and _is_copied(entry)]
@@ -107,11 +101,11 @@ class Dump:
     def _table_steps(self, table: _Entry) -> Iterator[Step]:
         indexes = [entry for entry in self._entries if entry.kind == "index" and entry.table == table.name]
         early = [index for index in indexes if self._index_bytes(index) > _MAX_LATE_INDEX_BYTES]
-        yield Step(table.sql.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS", 1))
+        yield Step(table.sql.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS", 1), table=table.name)
         yield Step(f"DELETE FROM {quoted(table.name)}")
-        yield from (Step(index.sql) for index in early)
-        yield from self._row_steps(table.name)
-        yield from (Step(index.sql) for index in indexes if index not in early)
+        yield from (Step(index.sql, table=table.name) for index in early)
+        yield from self._row_steps(table.name, late_indexes=len(indexes) - len(early))
+        yield from (Step(index.sql, table=table.name) for index in indexes if index not in early)
 
     def _sqlite_table_steps(self) -> Iterator[Step]:
         names = {entry.name for entry in self._entries}
@@ -129,24 +123,16 @@ class Dump:
                 return int(self._source.execute(query, (index.name,)).fetchone()[0])
         return self._file_bytes
 
-    def _row_steps(self, table: str) -> Iterator[Step]:
+    def _row_steps(self, table: str, late_indexes: int = 0) -> Iterator[Step]:
         columns = self._columns(table)
+        max_rows = MAX_PARAMETERS // len(columns)
         (indexes,) = self._source.execute("SELECT count(*) FROM pragma_index_list(?)", (table,)).fetchone()
-        max_rows = max(1, min(_MAX_ENTRIES // (1 + indexes), MAX_PARAMETERS // len(columns)))
+        if indexes > late_indexes:
+            max_rows = max(1, min(max_rows, _MAX_ENTRIES // (indexes - late_indexes)))
         column_list = ", ".join(columns)
-        head = f"INSERT INTO {quoted(table)} ({column_list}) VALUES "
-        rows: list[Sequence[Value]] = []
-        size = 0
-        for row in self._source.execute(f"SELECT {column_list} FROM {quoted(table)} NOT INDEXED"):
-            row_size = sum(len(value) for value in row if isinstance(value, str | bytes))
-            if rows and (len(rows) == max_rows or size + row_size > _MAX_BYTES):
-                yield _build_insert(head, rows)
-                rows = []
-                size = 0
-            rows.append(row)
-            size += row_size
-        if rows:
-            yield _build_insert(head, rows)
+        rows = self._source.execute(f"SELECT {column_list} FROM {quoted(table)} NOT INDEXED")
+        for request, count in row_batches.encode(quoted(table), column_list, rows, max_rows):
+            yield Step(request=request, rows=count, table=table)
 
     def _columns(self, table: str) -> list[str]:
         """Return the columns to copy, as SQL: the rowid if the table has one, and all that are not generated."""
@@ -156,8 +142,8 @@ class Dump:
                 f"the definition of {table} is too new for Python's SQLite {sqlite3.sqlite_version}: restore the whole"
                 " backup instead"
             )
-        columns = [quoted(name) for name, hidden in table_info if not hidden]
-        names = {name.lower() for name, _ in table_info}
+        columns = [quoted(name.decode()) for name, hidden in table_info if not hidden]
+        names = {name.decode().lower() for name, _ in table_info}
         for rowid in ("rowid", "_rowid_", "oid"):
             if rowid not in names:
                 with contextlib.suppress(sqlite3.OperationalError):  # The table is WITHOUT ROWID.
@@ -168,16 +154,3 @@ class Dump:
 
 def _is_copied(table: _Entry) -> bool:
     return not table.name.startswith("sqlite_") and table.name.lower() not in _NOT_COPIED
-
-
-def _decode(data: bytes) -> str | _RawText:
-    try:
-        return _RawText(data) if b"\0" in data else data.decode()
-    except UnicodeDecodeError:
-        return _RawText(data)
-
-
-def _build_insert(head: str, rows: Sequence[Sequence[Value]]) -> Step:
-    placeholders = (",".join("CAST(? AS TEXT)" if type(value) is _RawText else "?" for value in row) for row in rows)
-    values = tuple(bytes(value) if type(value) is _RawText else value for row in rows for value in row)
-    return Step(head + ",".join(f"({row})" for row in placeholders), values, len(rows))

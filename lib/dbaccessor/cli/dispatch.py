@@ -12,7 +12,7 @@ from pathlib import Path
 from dbaccessor import dbapi, errors
 from dbaccessor.backup.archive import BadArchive
 from dbaccessor.backup.recover.force_new_cluster import CannotRecover
-from dbaccessor.cli import backups, interrupts, member_status, members, recovery, restores, serving, sql
+from dbaccessor.cli import backups, imports, interrupts, member_status, members, recovery, restores, serving, sql
 from dbaccessor.standalone import paths
 from dbaccessor.status import without_node_ids
 from dbaccessor.support import temporary_files
@@ -89,7 +89,7 @@ def _execute(options: argparse.Namespace) -> int:
         case "restore":
             print(restores.restore(directory, options.file, _target(options)))
         case _:
-            print(restores.import_file(directory, options.file, options.database, options.cluster, _target(options)))
+            print(imports.import_file(directory, options.file, options.database, options.cluster, _target(options)))
     return 0
 
 

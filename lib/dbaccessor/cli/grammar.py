@@ -88,7 +88,12 @@ def make_parser() -> argparse.ArgumentParser:
     restore = add("restore", "Replace all data with a backup. Stop every member first.", "the backup file; - for stdin")
     text = "Export one database as a plain SQLite file. To export from a backup, pass it in place of DIRECTORY."
     export = add("export", text, "the file to create; - for stdout")
-    import_command = add("import", "Replace all data with a SQLite file. Stop every member first.", "the SQLite file")
+    text = (
+        "Import a SQLite file. If the member is running, add the file as a new database, without changing any other. To"
+        " start a new cluster from the file, pass --member. To replace all data, stop every member and pass"
+        " --put-aside."
+    )
+    import_command = add("import", text, "the SQLite file")
     _add_member_commands(add)
     import_command.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
     restore.add_argument(

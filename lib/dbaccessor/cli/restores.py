@@ -1,4 +1,4 @@
-"""The `dbaccessor restore`, `import` and `recover` commands. Most functions return a summary of what they did."""
+"""The `dbaccessor restore` and `recover` commands, and an offline `import`. Most functions return a summary."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dbaccessor import conf, errors
-from dbaccessor.backup import file_kinds, pipes, progress, restoring, sqlite_files, target_member
+from dbaccessor.backup import pipes, progress, restoring, sqlite_files, target_member
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.cli import backups, interrupts, recovery, table
 from dbaccessor.client.aio import namespaces
@@ -92,16 +92,7 @@ def _refuse_removal(directory: Path, backup: Path, target: Target, member: str |
         )
 
 
-def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> str:
-    namespaces.check_name(database)
-    if pipes.is_stream(file):  # A SQLite file has no checksum.
-        raise errors.Refused(
-            f"import cannot tell whether {pipes.input_name(file)} is complete: save it as a file first"
-        )
-    if not file.is_file():
-        raise errors.Refused(f"{file} cannot be imported: no such file")
-    if problem := file_kinds.why_no_database(file):
-        raise errors.Refused(f"{file} {problem}")
+def replace_with_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> str:
     configuration = force_new_cluster.configuration_of(directory)
     member = configuration.controller_id if configuration else target.member
     if member is None:

@@ -86,7 +86,7 @@ def check_imported(arguments: dict[str, Any], connect: Callable[[], Any]) -> Non
     path = Path(os.path.realpath(database))
     if _has_data(path) and not lists_anything(connect()):
         directory = arguments.get("directory") or "DIRECTORY"
-        dump = shlex.join(["sqlite3", str(path), ".dump"])
+        dump = shlex.join(["sqlite3", str(path), ".dump --preserve-rowids"])
         load = shlex.join(["dbaccessor", "sql", str(directory), "--database", database, "--write"])
         command = shlex.join(["dbaccessor", "import", str(directory), str(path), "--database", database])
         raise exceptions.OperationalError(

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from clusters.embedded import on_one
+from clusters.interrupted_commits import is_interrupted
 from clusters.loopback import Cluster
 from controller.domain import application_databases, database_upkeep
 from controller.node import Databases
@@ -25,32 +26,8 @@ from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.epoch import Epoch
 from dbaccessor.state.reading import DATA
 from message_facts import with_facts
+from samples.loaded_content import EVERYTHING, content
 
-EVERYTHING = """
-PRAGMA user_version = 7;
-PRAGMA application_id = 9;
-CREATE TABLE child (id INTEGER PRIMARY KEY AUTOINCREMENT, parent REFERENCES parent ON DELETE CASCADE, at DATETIME);
-CREATE TABLE parent (id INTEGER PRIMARY KEY, name TEXT UNIQUE, twice AS (id * 2), kept AS (id + 1) STORED);
-CREATE TABLE "odd ""name" (rowid, "select");
-CREATE TABLE keyed (k TEXT PRIMARY KEY, v ANY) STRICT, WITHOUT ROWID;
-CREATE TABLE log (what);
-CREATE INDEX by_parent ON child (parent + 1) WHERE parent > 0;
-CREATE VIEW names AS SELECT name FROM parent;
-CREATE TRIGGER logged AFTER INSERT ON child BEGIN INSERT INTO log VALUES (new.id); END;
-CREATE VIRTUAL TABLE words USING fts5(name, content=parent, content_rowid=id);
-CREATE VIRTUAL TABLE old_words USING fts4(content=names);
-CREATE VIRTUAL TABLE boxes USING rtree(id, low, high);
-INSERT INTO parent VALUES (5, 'quick fox'), (9, 'é');
-INSERT INTO child VALUES (1, 5, NULL), (2, 404, 1.5), (70, 9, '2026-01-01');
-DELETE FROM child WHERE id = 70;
-INSERT INTO "odd ""name" (_rowid_, rowid, "select") VALUES (-3, x'', 9e999), (8, CAST(x'ff' AS TEXT), 1 << 62);
-INSERT INTO keyed VALUES ('a', '1'), ('b', 1.0);
-INSERT INTO words (words) VALUES ('rebuild');
-INSERT INTO boxes VALUES (1, 2, 3);
-ANALYZE;
--- Some Pythons' SQLite also stores samples for its planner, which the engine neither writes nor reads.
-DROP TABLE IF EXISTS sqlite_stat4;
-"""
 COUNTED = """
 CREATE TABLE item (n, content, PRIMARY KEY (n) ON CONFLICT ABORT);
 CREATE INDEX by_content ON item (substr(content, 1, 8));
@@ -70,25 +47,6 @@ def backup_of(folder, script):
     return str(sqlite_files.to_backup(folder / "source.db", "app-shop", manifest, folder))
 
 
-def content(backup, name):
-    """Return the schema, the header's numbers and all rows with their types."""
-    with archive.scratch_folder() as folder:
-        file = archive.unpack(Path(backup), Path(folder))[1][name]
-        with contextlib.closing(archive.open_database(file)) as database:
-            database.text_factory = lambda data: ("text", data)
-            own = "('schema_incarnation', 'schema_commit_mark')"
-            schema = database.execute(f"SELECT name, sql, rootpage FROM sqlite_schema WHERE tbl_name NOT IN {own}")
-            found = {"header": database.execute("SELECT * FROM pragma_user_version, pragma_application_id").fetchall()}
-            for (_, table), sql, _ in schema.fetchall():
-                rows = None
-                if sql and sql[1].startswith(b"CREATE TABLE"):
-                    rowid = "" if b"WITHOUT ROWID" in sql[1] else "_rowid_, "
-                    quoted = table.decode().replace('"', '""')
-                    rows = repr(database.execute(f'SELECT {rowid}* FROM "{quoted}"').fetchall())
-                found[table] = sql, rows
-            return found
-
-
 @pytest.fixture
 def cluster(tmp_path):
     with Cluster(tmp_path, block=121) as made:
@@ -104,31 +62,6 @@ def on_one_node(cluster, play):
 
 async def record_of(databases, name):
     return next((record for record in await application_databases.records(databases) if record.name == name), None)
-
-
-def after_commit(monkeypatch, number, then):
-    """Call `then` with the connection once this many commits have been sent."""
-    real = Connection.send
-    commits = itertools.count(1)
-
-    def send(connection, data):
-        real(connection, data)
-        if (b"COMMIT" in data or b"VACUUM\0" in data) and next(commits) == number:
-            then(connection)
-
-    monkeypatch.setattr(Connection, "send", send)
-
-
-async def is_interrupted(work, number):
-    """Run `work`, and cancel it after the given commit, which has the same effect as a kill."""
-    with pytest.MonkeyPatch.context() as patch:
-        task = asyncio.ensure_future(work)
-        after_commit(patch, number, lambda _: task.cancel())
-        await asyncio.wait([task])
-    if not task.cancelled():
-        task.result()
-    await asyncio.sleep(0)
-    return task.cancelled()
 
 
 @pytest.mark.parametrize("late_index_bytes", [0, 1 << 30], ids=["indexes first", "indexes last"])

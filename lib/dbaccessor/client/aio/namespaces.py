@@ -20,7 +20,7 @@ from weakref import WeakValueDictionary
 
 from dbaccessor import errors
 from dbaccessor.client import retry
-from dbaccessor.client.aio import schema, shrinking
+from dbaccessor.client.aio import reservations, schema, shrinking
 from dbaccessor.client.aio.database import CONTROLLER as CONTROLLER
 from dbaccessor.client.aio.database import Connector, Database, Transaction, allow_unlisted
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
@@ -131,7 +131,9 @@ class Databases:
         deadline = asyncio.get_running_loop().time() + deadline_seconds
         new_incarnation = secrets.token_hex(8)
 
-        async def insert(tx: Transaction) -> tuple[str, int]:
+        async def insert(tx: Transaction) -> tuple[str, int] | None:
+            if await reservations.is_reserved(tx, name):
+                return None
             if provided is not None:
                 await provided(tx)
             await tx.execute(
@@ -154,7 +156,9 @@ class Databases:
             patches_hash = self._hash_patches(patches)
             if await self._look_up(name, deadline) == patches_hash:
                 return ()
-            incarnation, lowest_version = await _run_idempotent(self.unlisted(CONTROLLER), insert, deadline)
+            if (row := await _run_idempotent(self.unlisted(CONTROLLER), insert, deadline)) is None:
+                raise reservations.unfinished(name)
+            incarnation, lowest_version = row
             deferred = await self._build(name, incarnation, patches, lowest_version, deadline)
             if not deferred:
                 # Record that all patches have run, so that `create` on other controllers can return early.
@@ -206,7 +210,7 @@ class Databases:
             async def build(
                 tx: Transaction, stored_id: str = stored_id, part: Sequence[Patch] = part
             ) -> tuple[Patch, ...] | None:
-                if await _read_incarnation(tx) not in (stored_id, incarnation):
+                if await read_incarnation(tx) not in (stored_id, incarnation):
                     return None  # Another caller has changed the incarnation, so check again.
                 await tx.execute(CREATE_FENCE)
                 await tx.execute(f"INSERT INTO {FENCE} VALUES (?) ON CONFLICT DO NOTHING", (incarnation,))
@@ -256,7 +260,7 @@ class Databases:
         """
 
         async def mark(tx: Transaction) -> None:
-            if not await _read_incarnation(tx):
+            if not await read_incarnation(tx):
                 await tx.execute(CREATE_FENCE)
                 await tx.execute(f"INSERT INTO {FENCE} VALUES (?)", (incarnation,))
 
@@ -269,21 +273,25 @@ class Databases:
         return stored_id or incarnation
 
     async def _stored_incarnation(self, name: str, deadline: float) -> str:
-        return await self.unlisted(name).run(_read_incarnation, read_only=True, deadline_seconds=retry.left(deadline))
+        return await self.unlisted(name).run(read_incarnation, read_only=True, deadline_seconds=retry.left(deadline))
 
     async def _orphaned_incarnation(self, name: str, deadline: float) -> str:
         """Return the incarnation of a database that has content but no row in `namespace_list`, or else "".
 
-        `create` writes the row before the content. So if content has no row, a deletion was interrupted.
+        `create` writes the row before the content. So if content has no row, a deletion was interrupted, unless an
+        import has reserved the name, in which case this raises NotReady.
         """
         stored_id = await self._stored_incarnation(name, deadline)
+        is_reserved = functools.partial(reservations.is_reserved, name=name)
+        if await self.unlisted(CONTROLLER).run(is_reserved, read_only=True, deadline_seconds=retry.left(deadline)):
+            raise reservations.unfinished(name)
         return stored_id if stored_id and await self._listed_incarnation(name, deadline) is None else ""
 
     async def _clear(self, name: str, incarnation: str, deadline: float) -> None:
         """Delete the content of the database if the content still belongs to this incarnation."""
 
         async def clear(tx: Transaction) -> None:
-            if await _read_incarnation(tx) == incarnation:
+            if await read_incarnation(tx) == incarnation:
                 await schema.empty(tx)
 
         await _run_idempotent(self.unlisted(name), clear, deadline, foreign_keys=False)
@@ -357,7 +365,7 @@ def check_name(name: str) -> None:
         )
 
 
-async def _read_incarnation(tx: Transaction) -> str:
+async def read_incarnation(tx: Transaction) -> str:
     """Return the incarnation (the random id from `create`) stored in this database, or "" if it has none."""
     definition = await schema.definition(tx, FENCE)
     if definition is not None and not internal_tables.is_own(definition):
@@ -368,7 +376,7 @@ async def _read_incarnation(tx: Transaction) -> str:
 
 async def _inspect(tx: Transaction) -> tuple[str, frozenset[int]]:
     """Return the incarnation id stored in this database, and the numbers of the patches that have run."""
-    incarnation = await _read_incarnation(tx)
+    incarnation = await read_incarnation(tx)
     has_ledger = internal_tables.is_own(await schema.definition(tx, "schema_patch"))
     rows = (await tx.query("SELECT number FROM schema_patch")).rows if has_ledger else ()
     return incarnation, frozenset(row[0] for row in rows)

@@ -217,3 +217,5 @@ async def empty(tx: Transaction) -> None:
             await tx.execute(f"DROP {kind} {quoted(str(name))}")
     for (name,) in (await tx.query("SELECT name FROM sqlite_schema WHERE name GLOB 'sqlite_stat[1-4]'")).rows:
         await tx.execute(f"DROP TABLE {name}")
+    for pragma in ("user_version", "application_id"):
+        await tx.execute(f"PRAGMA {pragma} = 0")

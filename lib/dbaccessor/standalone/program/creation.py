@@ -28,13 +28,19 @@ async def attempt(connector: OutsideConnector, databases: Databases, name: str, 
         if name != CONTROLLER:
             await _finish(databases, name, deadline)
         return
-    # Wait for the voters. Otherwise, losing the first member's disk would lose acknowledged writes, and no other member
-    # would know.
+    await require_voters(connector, members, deadline)
+    await databases.create(name, deadline_seconds=retry.left(deadline))
+
+
+async def require_voters(connector: OutsideConnector, members: int, deadline: float) -> None:
+    """Raise NotReady until the cluster has its voters.
+
+    Until then, losing the first member's disk would lose acknowledged writes, and no other member would know.
+    """
     async with await connector.to_leader(deadline=deadline) as leader:
         voters = sum(member.role is Role.VOTER for member in await leader.cluster())
     if voters < (required_voters := quorum.targets(members).voters):
         raise errors.NotReady(f"{voters} of {required_voters} voters have joined")
-    await databases.create(name, deadline_seconds=retry.left(deadline))
 
 
 async def _finish(databases: Databases, name: str, deadline: float) -> None:

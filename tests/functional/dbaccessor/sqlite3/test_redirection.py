@@ -304,7 +304,7 @@ def test_a_read_only_uri_refuses_writes(empty):
 def test_connect_needs_an_import_while_only_the_file_of_that_name_has_data(empty):
     run("main", "CREATE TABLE t (a)")
 
-    remedies = r"\.dump \| dbaccessor sql DIRECTORY --database main .* import DIRECTORY \S+/main --database main"
+    remedies = r"rowids' \| dbaccessor sql DIRECTORY --database main .* import DIRECTORY \S+/main --database main"
     with pytest.raises(sqlite3.OperationalError, match=remedies):
         dbaccessor.sqlite3.connect("main", **empty)
     fill(empty)

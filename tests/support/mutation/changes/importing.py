@@ -1,0 +1,36 @@
+"""Imports: into a running cluster, and from another SQLite."""
+
+from mutation.change import Change
+
+_ONLINE = "tests/functional/dbaccessor/backup/test_importing.py::"
+
+CHANGES = (
+    Change(
+        "an import overwrites an existing database",
+        "dbaccessor.backup.importing:Import._require_unlisted",
+        "lambda self, tx: asyncio.sleep(0)",
+        f"{_ONLINE}test_command_adds_an_exact_copy_to_a_running_member_and_never_overwrites",
+    ),
+    Change(
+        "an import overwrites the tables of an unlisted database",
+        "dbaccessor.backup.importing:Import._read_content",
+        "lambda self, tx: namespaces.read_incarnation(tx)",
+        f"{_ONLINE}test_tables_in_an_unlisted_database_are_kept",
+    ),
+    Change(
+        "a program creates an empty database in place of an unfinished import",
+        "dbaccessor.client.aio.reservations:is_reserved",
+        """
+async def changed(tx, name):
+    return False
+""",
+        f"{_ONLINE}test_import_killed_at_any_commit_shows_all_or_nothing_and_can_be_repeated",
+    ),
+    Change(
+        "an import keeps the index entries that another SQLite computed",
+        "dbaccessor.backup.reindexing:_rebuild",
+        "lambda run: []",
+        "tests/unit/dbaccessor/backup/test_reindexing.py"
+        "::test_import_and_restore_rebuild_an_index_that_another_sqlite_computed",
+    ),
+)
