@@ -22,6 +22,7 @@ from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 from dbaccessor.sql import internal_tables
 
 _STEP_SECONDS: Final = 120.0
+_ABANDON_SECONDS: Final = 30.0
 _PREFIX: Final = "import-"
 
 _T = TypeVar("_T")
@@ -52,8 +53,8 @@ class Import:
             await self._run(CONTROLLER, self._publish)
         except (errors.Refused, asyncio.CancelledError) as error:
             if not isinstance(error, errors.LATER):
-                with contextlib.suppress(errors.DbAccessorError):
-                    await self._abandon()
+                with contextlib.suppress(errors.DbAccessorError, TimeoutError):
+                    await asyncio.wait_for(self._abandon(), _ABANDON_SECONDS)
             raise
 
     async def _reserve(self, tx: Transaction) -> None:
