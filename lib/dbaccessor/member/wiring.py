@@ -24,6 +24,7 @@ from dbaccessor.member.commit_recorder import CommitRecorder
 from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.deleted_databases import DeletedDatabases
 from dbaccessor.member.executor import Executor
+from dbaccessor.member.index_check import IndexCheck
 from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.leader import local_leader
 from dbaccessor.member.leader.change_gate import ChangeGate
@@ -304,6 +305,7 @@ class Parts:
         return (
             SnapshotWriting(self.store.data_dir, self.node.pace_snapshots),
             self.database_sizes,
+            IndexCheck(connector=self.databases.connector, cluster_view=self.cluster_view),
             DeletedDatabases(
                 databases=self.databases, cluster_view=self.cluster_view, commit_index=self.node.commit_index
             ),

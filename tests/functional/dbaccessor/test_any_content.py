@@ -22,6 +22,7 @@ import pytest
 
 from clusters import carriers
 from dbaccessor.dqlite import udf_loader
+from dbaccessor.sql.tokens import quoted
 from samples import random_sql
 from system import engine_sqlite3
 
@@ -65,7 +66,10 @@ def play(seed: int, folder: Path, kind: type[carriers.Nodes | carriers.Services]
         )
         for sql, values in script.take(choose((1, statements))):
             run(reference, sql, values)
-        if not reference.execute("SELECT 1 FROM sqlite_schema").fetchall():  # Such a file would be refused.
+        # An import refuses a file with an unknown collation, or without tables.
+        for (name,) in reference.execute("SELECT name FROM sqlite_schema WHERE sql GLOB '*COLLATE miss*'").fetchall():
+            reference.execute(f"DROP TABLE {quoted(name)}")
+        if not reference.execute("SELECT 1 FROM sqlite_schema").fetchall():
             reference.execute("CREATE TABLE only_table (n)")
         # The import uses Python's SQLite, which would not see the locks of the reference.
         for file in list(folder.glob("source*")):
@@ -85,6 +89,8 @@ def play(seed: int, folder: Path, kind: type[carriers.Nodes | carriers.Services]
         write()
         carrier.export(folder / "exported")
         with plain(folder / "exported") as exported:
+            if kind is carriers.Services:  # The command has computed the indexes with Python's SQLite.
+                run(exported, "REINDEX")
             compare("export", functools.partial(run, exported))
 
 
