@@ -5,6 +5,7 @@
 #include "budget.h"
 #include "digests.h"
 #include "src/gateway.h"
+#include "time_zone.h"
 
 #define EXPORT __attribute__((visibility("default")))
 
@@ -65,6 +66,8 @@ struct client {
 	bool has_own_settings; /* A pragma or a temporary object may change what a statement does. */
 	bool is_declared_writer;
 	bool forgets_rowid;
+	bool reads_sized_text;
+	const struct time_zone *time_zone; /* NULL unless the client has declared one. */
 	/* A refusal has rolled its transaction back, and it has sent no BEGIN, COMMIT, ROLLBACK or SAVEPOINT since. */
 	bool has_lost_transaction;
 

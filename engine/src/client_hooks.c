@@ -172,7 +172,17 @@ static void on_committed(const char *database, size_t bytes, uint64_t millisecon
 	}
 }
 
-/* The messages are complete, because clients of earlier versions show them as they are. */
+/* The refusal rolls the transaction back, because a write with RETURNING has made its changes by now. */
+static bool on_admit_nul(struct gateway *gateway)
+{
+	struct client *client = gateway->host;
+
+	if (!client->reads_sized_text) {
+		client->account->refusal = REFUSED_FOR_NUL;
+	}
+	return client->reads_sized_text;
+}
+
 static void explain_refusal(struct client *client, int *code, const char **message)
 {
 	long long limit_mib = budget_bytes() >> 20;
@@ -191,6 +201,10 @@ static void explain_refusal(struct client *client, int *code, const char **messa
 	case REFUSED_FOR_TRANSACTION:
 		*code = RUNAWAY;
 		*message = "the transaction was rolled back, because it is too large to replicate";
+		return;
+	case REFUSED_FOR_NUL:
+		*message = "the result contains text with NUL, which this client cannot receive: upgrade dbaccessor, or"
+			   " CAST the value AS BLOB";
 		return;
 	case REFUSED_FOR_STACK:
 		snprintf(client->message, sizeof client->message,
@@ -257,6 +271,7 @@ EXPORT void dbaccessor_guard_node(dqlite_node *node, const struct python *callba
 		.count = on_count,
 		.keep = budget_exempt,
 		.committed = on_committed,
+		.admit_nul = on_admit_nul,
 	};
 	python = *callbacks;
 	budget_start();

@@ -69,11 +69,23 @@ static unsigned count_pages_to_vacuum(void *data, const char *schema, unsigned p
 	return 0;
 }
 
-/* Clients name their connections for the sake of older leaders. This node only notes which ones are for writing.
+/* A client that passes its time zone also reads DQLITE_SIZED_TEXT. One that passes a number gets this node's zone.
  * The result 1 tells the client that this node knows the mark REFRESHES. */
 static void take_reader_token(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
-	(void)count, (void)arguments;
+	(void)count;
+	struct client *client = sqlite3_user_data(context);
+
+	if (sqlite3_value_type(arguments[0]) == SQLITE_BLOB) {
+		const void *periods = sqlite3_value_blob(arguments[0]);
+		int code = time_zone_set(client->db, periods, sqlite3_value_bytes(arguments[0]));
+		client->time_zone = time_zone_of(client->db);
+		if (code != SQLITE_OK) {
+			sqlite3_result_error_code(context, code);
+			return;
+		}
+		client->reads_sized_text = true;
+	}
 	sqlite3_result_int(context, 1);
 }
 
@@ -84,7 +96,7 @@ static void take_writer_token(sqlite3_context *context, int count, sqlite3_value
 	take_reader_token(context, count, arguments);
 }
 
-/* See lib/dbaccessor/sql/wide_rows.py. With a second argument, this returns the declared types instead of the names. */
+/* See lib/dbaccessor/sql/result_columns.py. With a second argument, this returns the declared types, not the names. */
 static void describe_columns(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
 	sqlite3 *db = sqlite3_context_db_handle(context);
@@ -177,6 +189,8 @@ int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
 	client->max_pages = max_pages;
 	client->is_declared_writer = false;
 	client->forgets_rowid = false;
+	client->reads_sized_text = false;
+	client->time_zone = NULL;
 	client->has_own_settings = false;
 	client->has_lost_transaction = false;
 	sqlite3_progress_handler(db, PROGRESS_STEPS, must_end, client);

@@ -275,7 +275,8 @@ static int checks_foreign_keys(const struct client *client)
 static bool are_alike(const struct client *host, const struct client *guest)
 {
 	return host->is_confined == guest->is_confined && host->max_pages == guest->max_pages &&
-	       checks_foreign_keys(host) == checks_foreign_keys(guest);
+	       checks_foreign_keys(host) == checks_foreign_keys(guest) &&
+	       time_zone_equals(host->time_zone, guest->time_zone);
 }
 
 /* Take only the head of the queue. Otherwise guests that are put back would overtake a transaction again and again. */

@@ -10,7 +10,7 @@
 #define MAX_HEAD_BYTES 9
 
 /* libdqlite's types beyond SQLite's. */
-enum { UNIXTIME = 9, ISO8601 = 10, BOOLEAN = 11 };
+enum { UNIXTIME = 9, ISO8601 = 10, BOOLEAN = 11, SIZED_TEXT = 12 };
 enum { MP_FALSE = 0xc2, MP_TRUE = 0xc3 };
 
 struct input {
@@ -89,6 +89,8 @@ static bool convert_value(struct input *in, int type, struct mp_writer *w)
 		return true;
 	case SQLITE_BLOB:
 		return put_bytes(w, MP_BIN32, take(in, word), (size_t)word);
+	case SIZED_TEXT:
+		return put_bytes(w, MP_STR32, take(in, word), (size_t)word);
 	case SQLITE_NULL:
 		mp_put_head(w, MP_NIL, 0, 0);
 		return true;

@@ -6,8 +6,8 @@ each with a new deadline or with `STOP`. The supervisor responds with one `Endin
 gone.
 
 **The dial socket** lets the job open connections to its database. For each connection, the job creates a socket pair
-and sends one end to controllerd over the dial socket. This way, controllerd has no address that another process could
-dial.
+and sends one end to controllerd over the dial socket, along with its time zone (`dbaccessor.sql.time_zone`). This way,
+controllerd has no address that another process could dial.
 
 **On such a connection**, the job sends one line for each step of a transaction (`controller.jobs.connection`).
 controllerd responds with lines that contain rows, and then with one line that has the result or the error.

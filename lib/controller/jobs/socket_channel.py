@@ -10,6 +10,7 @@ from controller.jobs import messages
 from controller.jobs.connection import Step
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import time_zone
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
@@ -26,11 +27,13 @@ class SocketChannel:
         self._dial = dial
         self._connection: tuple[socket.socket, BinaryIO] | None = None
         self._is_exchanging = False
+        self._time_zone = b""  # The zone of the present connection.
 
     def ask(self, step: Step, sql: str = "", values: tuple[Value, ...] = ()) -> Result:
         request = messages.encode_line([step, sql, messages.encode_values(values)])
         if len(request) > messages.MAX_LINE_BYTES:
             raise errors.Refused(f"the statement and its parameters exceed {messages.MAX_LINE_BYTES >> 20} MiB")
+        self._follow_time_zone(step)
         try:
             response, rows = self._exchange(request)
         except (OSError, ValueError) as error:
@@ -49,6 +52,14 @@ class SocketChannel:
         returned = Rows(columns=tuple(response["columns"]), rows=tuple(rows))
         return Result(last_insert_id=response["id"], rows_affected=response["count"], returned=returned)
 
+    def _follow_time_zone(self, step: Step) -> None:
+        """Close the connection if the job has changed its time zone since connecting. Raises Refused."""
+        if self._connection is None or step in ("commit", "rollback") or self._time_zone == time_zone.current():
+            return
+        if step == "continue":
+            raise errors.Refused("the job has changed its time zone within a transaction: commit or roll back first")
+        self.close()
+
     def _exchange(self, request: bytes) -> tuple[dict[str, Any], list[tuple[Value, ...]]]:
         """Send a request. Return the last line of the response, and the rows from the lines before it."""
         if self._is_exchanging:  # An exception interrupted the last exchange, whose response may still arrive.
@@ -63,12 +74,13 @@ class SocketChannel:
         return response, rows
 
     def _connect(self) -> tuple[socket.socket, BinaryIO]:
+        self._time_zone = time_zone.current()
         local_end, remote_end = socket.socketpair()
         self._connection = local_end, local_end.makefile("rb")
         with remote_end:
             for end in (local_end, remote_end):
                 end.setblocking(True)  # The job may have called socket.setdefaulttimeout.
-            socket.send_fds(self._dial, [b"."], [remote_end.fileno()])
+            socket.send_fds(self._dial, [self._time_zone], [remote_end.fileno()])
         return self._connection
 
     def close(self) -> None:

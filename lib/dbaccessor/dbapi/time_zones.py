@@ -1,4 +1,8 @@
-"""Detects when the 'localtime' and 'utc' modifiers would use a different time zone on the leader than locally."""
+"""Keeps a leader of 0.10.0, which ignores `dbaccessor.sql.time_zone`, from using another time zone than the program's.
+
+Any later leader reports the program's own offsets, so nothing is rejected there. Delete this module, and
+`Statement.calls_date_function`, once a rolling upgrade from 0.10.0 is no longer supported.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +17,14 @@ from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dbapi.transactions import LocalQueries
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import tokens
+from dbaccessor.sql import time_zone, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import DATE_FUNCTIONS, Kind, Statement
 from dbaccessor.sql.values import Value
 
 MISMATCH: Final = (
-    "'localtime' and 'utc' would use the leader's time zone, which differs from this program's: set the same TZ for all"
-    " members and programs, or convert the time in Python"
+    "'localtime' and 'utc' would use the leader's time zone, which differs from this program's: upgrade all members, or"
+    " set the same TZ for all members and programs"
 )
 _MODIFIERS: Final = ("localtime", "utc")
 _VALID_SECONDS: Final = 10
@@ -39,15 +43,17 @@ class LeaderTimeZone:
         self._query = query
         self._offsets: dict[int, int] = {}
         self._read_at = -math.inf
+        self._own_zone = b""
 
     def would_differ_on_leader(self, statement: Statement, values: Sequence[Value]) -> bool:
         """Return whether the leader would compute a different time. Raises the errors of a query."""
         if not _uses_time_zone(statement, values):
             return False
-        if time.monotonic() - self._read_at > _VALID_SECONDS:
+        if time.monotonic() - self._read_at > _VALID_SECONDS or self._own_zone != time_zone.current():
             moments = [int(time.time()) + quarter * _QUARTER_SECONDS for quarter in range(4)]
             self._offsets = {at: row[0] for at, row in zip(moments, self._query(_OFFSETS, *moments), strict=True)}
             self._read_at = time.monotonic()
+            self._own_zone = time_zone.current()
         return any(time.localtime(moment).tm_gmtoff != offset for moment, offset in self._offsets.items())
 
 

@@ -1,7 +1,7 @@
 """Converts a caller's parameters to the list of values that a node binds by position.
 
-libdqlite does not support named parameters, ignores surplus values, binds missing ones as NULL, and truncates text at
-NUL.
+libdqlite does not support named parameters, ignores surplus values, binds missing ones as NULL, and truncates a text
+parameter at NUL.
 """
 
 from __future__ import annotations

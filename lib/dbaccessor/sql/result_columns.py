@@ -10,9 +10,8 @@ from dbaccessor.sql.tokens import Token
 
 # Takes a statement, and returns its column names with NUL between them. Returns NULL if the statement has an error.
 FUNCTION: Final = "ha_controller_columns"
-# Reading sqlite_schema makes SQLite notice what other connections have changed.
-QUERY: Final = f"SELECT {FUNCTION}(?), (SELECT 1 FROM sqlite_schema)"
-# With a second argument, the function returns the columns' declared types. The schema's version follows them.
+# With a second argument, the function returns the columns' declared types. The schema's version follows them. Reading
+# sqlite_schema makes SQLite notice what other connections have changed.
 TYPES_QUERY: Final = (
     f"SELECT {FUNCTION}(?, 1), schema_version, (SELECT 1 FROM sqlite_schema) FROM pragma_schema_version"
 )

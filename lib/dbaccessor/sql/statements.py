@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.sql import column_types, counters, internal_tables, nul_text, parameters, result_columns
+from dbaccessor.sql import column_types, counters, internal_tables, parameters, result_columns
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.tokens import Token, split, split_script, target
 from dbaccessor.sql.values import Value
@@ -67,8 +67,6 @@ class Statement:
     searches: bool = field(kw_only=True)
     """True if the statement uses MATCH, so that any of its strings may be a full-text query."""
     uses_schema: bool = field(kw_only=True)
-    may_yield_nul: bool = field(kw_only=True)
-    """True for a query that must run as `nul_text.guarded`."""
     called_counters: frozenset[str] = field(kw_only=True)
     calls_date_function: bool = field(kw_only=True)
     wants_types: bool = field(default=False, kw_only=True)
@@ -254,9 +252,6 @@ def _read(sql: str) -> Statement:
     if verb == "EXPLAIN" and re.match("EXPLAIN (QUERY PLAN )?PRAGMA", " ".join(word.text for word in words[:4])):
         raise errors.Refused("EXPLAIN PRAGMA is not supported: SQLite executes many pragmas while compiling them")
     _check_hidden_writes(tokens)
-    may_yield_nul = verb != "EXPLAIN" and nul_text.may_yield(tokens)
-    if may_yield_nul and verb not in ("SELECT", "VALUES"):
-        raise nul_text.refusal()
     internal_tables.check_statement(sql, tokens)
     _check_common_tables(tokens)
     returning = verb in _COUNTED_VERBS and any(word.text == "RETURNING" for word in words)
@@ -272,7 +267,6 @@ def _read(sql: str) -> Statement:
         has_implicit_columns=verb == "SELECT" and result_columns.depend_on_schema(tokens),
         searches=any(word.text == "MATCH" for word in words),
         uses_schema=_uses_schema(verb, tokens),
-        may_yield_nul=may_yield_nul,
         called_counters=counters.called_by(tokens),
         calls_date_function=any(a.text in DATE_FUNCTIONS and b.text == "(" for a, b in itertools.pairwise(tokens)),
     )

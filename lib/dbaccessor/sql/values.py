@@ -67,6 +67,7 @@ _NULL = 5
 _UNIXTIME = 9
 _ISO8601 = 10
 _BOOLEAN = 11
+_SIZED_TEXT = 12  # Only the engine sends this type, for text that contains NUL.
 
 
 def _encode_value(value: Value) -> tuple[int, bytes]:
@@ -133,6 +134,14 @@ def _blob_at(body: bytes, offset: int) -> tuple[bytes, int]:
     return body[start : start + size], within(body, start + size + -size % WORD)
 
 
+def _sized_text_at(body: bytes, offset: int) -> tuple[str | InvalidText, int]:
+    data, end = _blob_at(body, offset)
+    try:
+        return data.decode(), end
+    except UnicodeDecodeError:
+        return InvalidText(data), end
+
+
 def _boolean_at(body: bytes, offset: int) -> tuple[bool, int]:
     value, end = u64_at(body, offset)
     return bool(value), end
@@ -147,6 +156,7 @@ _READERS: Final[dict[int, _Reader[Value]]] = {
     _UNIXTIME: i64_at,
     _ISO8601: _stored_text_at,
     _BOOLEAN: _boolean_at,
+    _SIZED_TEXT: _sized_text_at,
 }
 
 

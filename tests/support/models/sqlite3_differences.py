@@ -6,7 +6,6 @@ import re
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable
 from typing import NamedTuple
 from unittest import mock
@@ -82,15 +81,6 @@ def _commit_after_ctrl_c(db, **_):
     db.commit()
 
 
-def _ask_in_another_zone(db, **_):
-    try:
-        with mock.patch.dict(os.environ, TZ="ODD-03:17"):
-            time.tzset()
-            return db.execute("SELECT datetime(0, 'unixepoch', 'localtime')").fetchall()
-    finally:
-        time.tzset()
-
-
 @contextlib.contextmanager
 def _file_with_table(sqlite3, place):
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
@@ -139,7 +129,6 @@ DIFFERENCES = {
     "temporary-objects": Difference(_refused("temporary"), _sql("CREATE TEMP TABLE t (a)")),
     "drop-cascade": Difference(_refused("would delete"), _sql("PRAGMA foreign_keys = ON", "DROP TABLE item")),
     "nul-in-text": Difference(_refused("text with NUL"), ["cursor.execute('SELECT ?', ['a\\0b']).fetchall()"]),
-    "time-zone": Difference(_refused("time zone"), [_ask_in_another_zone]),
     "pragmas": Difference(_refused("PRAGMA .* is always"), _sql("PRAGMA ignore_check_constraints = ON")),
     "data-version": Difference(_calls("data_version"), [f"{_VERSION} == block(db, {_DELETE!r}) + {_VERSION}"]),
     "total-changes": Difference(_omits_cascades, _sql("PRAGMA foreign_keys = ON", "DELETE FROM item WHERE id = 1")),

@@ -8,7 +8,7 @@ import random
 from typing import NamedTuple
 
 LARGEST_ROWID = 2**63 - 1
-# Each gets a table with this default, a view and a trigger. 'localtime' differs because of the members' time zone.
+# Each gets a table with this default, a view and a trigger.
 _MAKERS = {
     "number": "random()",
     "bytes": "randomblob(6)",

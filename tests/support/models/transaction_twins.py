@@ -7,10 +7,7 @@ RETURNING, in `lastrowid`, in a query in its transaction, or by other connection
 import asyncio
 import collections
 import contextlib
-import os
 import random
-import time
-from unittest import mock
 
 import dbaccessor
 from dbaccessor import sqlite3 as stand_in
@@ -36,8 +33,7 @@ async def _start_watches(arguments):
 class TransactionTwins(contextlib.ExitStack):
     """A new database on both sides.
 
-    `local` has the arguments of the connection under test, and `remote` those of a client without a replica. The
-    members must have the time zone MEMBERS_ZONE.
+    `local` has the arguments of the connection under test, and `remote` those of a client without a replica.
     """
 
     def __init__(self, reference, local, remote, *, like_sqlite3, seed):
@@ -82,12 +78,7 @@ class TransactionTwins(contextlib.ExitStack):
     def _create_schema(self):
         self._theirs.executescript(transaction_sql.SCHEMA)
         drops = "".join(f'DROP {kind} "{name}";' for kind, name in self._remote.execute(_OBJECTS))
-        try:
-            with mock.patch.dict(os.environ, TZ=MEMBERS_ZONE):  # In another zone, 'localtime' would be rejected.
-                time.tzset()
-                self._remote.executescript(f"BEGIN; {drops} {transaction_sql.SCHEMA} COMMIT")
-        finally:
-            time.tzset()
+        self._remote.executescript(f"BEGIN; {drops} {transaction_sql.SCHEMA} COMMIT")
 
     def _begin(self):
         beginning = self._choose.choice(_BEGINNINGS)

@@ -87,6 +87,7 @@ def watched_changes(r: random.Random) -> Steps:
         "SELECT 1 WHERE ha_controller_watch(randomblob(20), ha_controller_time() + 1000)",
         "UPDATE watched SET a = datetime('now', '+1 day') || randomblob(9) || ha_controller_watch(a, 0) || random()",
         "UPDATE watched SET a = ha_controller_has_changes() || time('now', 'localtime')",
+        "UPDATE watched SET a = ha_controller_token(iif(random() > 0, zeroblob(32), a)) || time('now', 'utc')",
         "REPLACE INTO watched (a, c) VALUES (?, 2)",
         "UPDATE watched SET c = c + 2, a = ?",
         "DELETE FROM watched",

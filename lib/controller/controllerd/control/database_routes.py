@@ -20,7 +20,7 @@ from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.aio.schema import quoted
 from dbaccessor.member.worker import Worker
-from dbaccessor.sql import display, statements
+from dbaccessor.sql import display, statements, time_zone
 from dbaccessor.status import Status
 from dbaccessor.support import decoding
 
@@ -43,6 +43,7 @@ class SqlRequest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     limit: int = 1000
     deadline_seconds: float = 10.0
     unlisted: bool = False
+    time_zone: bytes = b""  # The caller's, as `dbaccessor.sql.time_zone` encodes it.
     apply: bool = False  # For a write. If false, roll the write back and only return its effect.
 
 
@@ -85,7 +86,9 @@ class DatabaseRoutes:
             request = decoding.from_json(body or b"{}", kind)
             seconds = min(max(request.deadline_seconds, 0.1), _MAX_SECONDS)
             changes = getattr(request, "apply", False)
-            return routes.as_json(self._wait(respond(request, seconds), seconds + _GRACE_SECONDS, changes=changes))
+            with time_zone.on_behalf_of(getattr(request, "time_zone", b"")):  # The task of `_wait` inherits the zone.
+                document = self._wait(respond(request, seconds), seconds + _GRACE_SECONDS, changes=changes)
+            return routes.as_json(document)
 
         return routes.with_errors(handle)
 

@@ -99,12 +99,9 @@ class LocalReader:
         replica_client = attachment.replica_client()
         if replica_client is None or query.statement.verb not in LOCAL_VERBS or database == CONTROLLER:
             return None
-        if not query.definitions:
-            # The leader can run this query too, so the replica answers only if it gives exactly the same result.
-            if query.statement.may_yield_nul:  # The leader rejects text that contains a NUL character.
-                return None
-            if replica_client is not attachment.client_with_same_build:
-                return None
+        # The leader can run a query without definitions too, so the replica must give exactly the same result.
+        if not query.definitions and replica_client is not attachment.client_with_same_build:
+            return None
         attachment.used_at = time.monotonic()
         if not replica_client.is_fresh(moment):
             return None

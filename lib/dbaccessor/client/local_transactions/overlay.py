@@ -65,8 +65,6 @@ def obstacle_in(statement: Statement) -> str | None:
     is_query = statement.verb in ("SELECT", "VALUES")
     if not is_query and not statement.counts_rows and statement.kind is not Kind.SAVEPOINT:
         return f"{statement.verb} runs on the leader"
-    if statement.may_yield_nul:
-        return "the leader may reject a statement's result"
     return None
 
 
@@ -299,7 +297,7 @@ class Overlay:
 
     def _check_inputs(self, *, is_query: bool) -> None:
         if self._recording.used & engine_overlay.USES_TIME_ZONE:
-            raise sqlite3.NotSupportedError("a statement uses the leader's time zone, through 'localtime' or 'utc'")
+            raise sqlite3.NotSupportedError("a statement uses the time zone, through 'localtime' or 'utc'")
         if not self._recording.has_leaders_clock:
             raise sqlite3.NotSupportedError(f"a statement uses the current time or random values, and {_WITHOUT_CLOCK}")
         if not is_query and self._recording.size > (limit := engine_overlay.MAX_RECORDED_BYTES):

@@ -18,7 +18,7 @@ from dbaccessor.dqlite.protocol.results import Result, Rows, Sink
 from dbaccessor.dqlite.protocol.upserts import PreviousRowid
 from dbaccessor.dqlite.protocol.wire import Member, RequestType, Value
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
-from dbaccessor.sql import counters, statements
+from dbaccessor.sql import counters, statements, time_zone
 from dbaccessor.sql.marks import Anchor
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind
@@ -28,9 +28,10 @@ from dbaccessor.support import compatible_versions
 PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
 _ROLLBACK = Call(statements.read("ROLLBACK"), ()).request
-# These select the connection's thread pool on the node. Only the engine returns 1 (engine/src/client_sql.c).
-DECLARE_READER = f"SELECT {statements.TOKEN_FUNCTION}(0)"
-DECLARE_WRITER = f"SELECT {statements.WRITER_TOKEN_FUNCTION}(0), {counters.FUNCTION}(0)"
+# These select the connection's thread pool on the node, and take the time zone. Only the engine returns 1
+# (engine/src/client_sql.c). That of 0.10.0 ignores the zone.
+DECLARE_READER = f"SELECT {statements.TOKEN_FUNCTION}(?)"
+DECLARE_WRITER = f"SELECT {statements.WRITER_TOKEN_FUNCTION}(?), {counters.FUNCTION}(0)"
 
 
 class BaseConnection(WireConnection):
@@ -47,20 +48,33 @@ class BaseConnection(WireConnection):
         self.anchored_at = 0.0
         self.expires_at = math.inf  # After this time, the pool closes the connection instead of reusing it.
         self.previous_rowid = PreviousRowid()
+        self._time_zone: bytes | None = None  # The zone that the node uses. It is None until `prepare`.
         self._knows_schema = False  # Whether the schema was refreshed since the transaction began.
 
     async def prepare(self, database: str, *, writes: bool, deadline_seconds: float) -> None:
         """Open the database for a client's statements. After any error, the connection is closed."""
         try:
             await self.open_database(database, deadline_seconds=deadline_seconds)
-            declaration = encode_query(DECLARE_WRITER if writes else DECLARE_READER, ())
-            if (await self.ask_rows(declaration, deadline_seconds)).rows[0][0] != 1:
-                raise errors.Refused(
-                    f"{self.name} runs an old version or an unpatched libdqlite: {compatible_versions.REMEDY}"
-                )
+            await self._declare(DECLARE_WRITER if writes else DECLARE_READER, deadline_seconds)
         except BaseException:
             self.close()
             raise
+
+    async def update_session(self, deadline_seconds: float | None) -> None:
+        if self._time_zone is not None and self._time_zone != time_zone.current():
+            try:
+                await self._declare(DECLARE_READER, deadline_seconds)  # A writer remains a writer.
+            except BaseException:
+                self.close()
+                raise
+
+    async def _declare(self, sql: str, deadline_seconds: float | None) -> None:
+        zone = time_zone.current()
+        if (await self.ask_rows(encode_query(sql, (zone,)), deadline_seconds)).rows[0][0] != 1:
+            raise errors.Refused(
+                f"{self.name} runs an old version or an unpatched libdqlite: {compatible_versions.REMEDY}"
+            )
+        self._time_zone = zone
 
     async def leader(self, *, deadline_seconds: float | None = None) -> tuple[int, str] | None:
         """Return the id and name of the leader that this node knows, or None. Only voters know the leader."""
@@ -224,7 +238,7 @@ class BaseConnection(WireConnection):
         self.has_settings |= statement.changes_setting
         before: pipeline.Requests = ()
         after = b""
-        needs_stable_schema = statement.has_implicit_columns or statement.may_yield_nul or statement.wants_types
+        needs_stable_schema = statement.has_implicit_columns or statement.wants_types
         if needs_stable_schema and statement.kind is Kind.READ and not in_transaction:
             before = pipeline.HOLD
             after = pipeline.RELEASE
@@ -265,12 +279,3 @@ class BaseConnection(WireConnection):
         This is only the node's own view. A node that was paused or partitioned may not know about a new leader yet.
         """
         await self.ask(STILL_LEADS, wire.Result, deadline_seconds)
-
-    async def vet_batch(self, write: str, ask: str, argument: str, deadline_seconds: float | None) -> str:
-        """Validate a batch, and return the SQL to send for its query `ask`. Raises Refused if it cannot be encoded."""
-        encode_query(max(write, ask, key=len), (argument,))
-        statement = statements.read(ask)
-        if not statement.may_yield_nul:
-            return ask
-        async with self.conversation(deadline_seconds, changes=False):
-            return (await pipeline.guard_against_nul(self, (), statement))[0]

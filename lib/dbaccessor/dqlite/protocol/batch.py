@@ -12,6 +12,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
+from dbaccessor.dqlite.protocol.calls import encode
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.dqlite.protocol.wire import RequestType
 
@@ -35,17 +36,15 @@ async def commit(
     BEGIN and `write` are one request. The node stops a request at its first error, so `write` never runs without a
     transaction.
     """
-    query = await connection.vet_batch(write, query, argument, deadline_seconds)
     begin_and_write = wire.Request(RequestType.EXEC_SQL, (0, f"{pipeline.LOCK_SQL}; {write}"), (argument,))
     query_request = wire.Request(RequestType.QUERY_SQL, (0, query), (argument,))
+    requests = encode(begin_and_write) + encode(query_request) + _COMMIT
     async with connection.conversation(deadline_seconds, changes=True):
-        return await _write_query_and_commit(connection, begin_and_write, query_request)
+        return await _write_query_and_commit(connection, requests)
 
 
-async def _write_query_and_commit(
-    connection: BaseConnection, write: wire.Request, query: wire.Request
-) -> tuple[Result, Rows]:
-    connection.send(wire.encode(write) + wire.encode(query) + _COMMIT)
+async def _write_query_and_commit(connection: BaseConnection, requests: bytes) -> tuple[Result, Rows]:
+    connection.send(requests)
     # The query may run even after the deadline. `querying` makes an error close the connection, which
     # releases the write lock.
     connection.querying = True

@@ -25,8 +25,8 @@ from dbaccessor.dqlite.protocol.results import Result, Sink, TypedResult
 from dbaccessor.dqlite.protocol.upserts import PreviousRowid
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
-from dbaccessor.sql import nul_text, result_columns
-from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql import result_columns
+from dbaccessor.sql.statements import Kind
 
 Requests = tuple[bytes, ...]
 
@@ -61,12 +61,7 @@ async def run_between(
     statement is sent.
     """
     request = call.request
-    columns = None
-    if call.statement.may_yield_nul:
-        sql, columns = await guard_against_nul(connection, before, call.statement)
-        request = encode_query(sql, call.params)
-        before = ()
-    elif before is REFRESH and call.statement.kind is Kind.READ:
+    if before is REFRESH and call.statement.kind is Kind.READ:
         request = wire.with_header_flag(request, wire.REFRESHES)
         before = ()
     rowid_query = previous_rowid.query_before(call.statement) if call.statement.wants_own_rowid else b""
@@ -84,11 +79,11 @@ async def run_between(
     rowid_value = (await connection.read_rows()).scalar() if rowid_query else None
     outcome: Result | errors.DbAccessorError
     try:
-        outcome = await connection.read_result(call.statement, columns, sink)
+        outcome = await connection.read_result(call.statement, sink)
     except errors.DbAccessorError as error:
         if connection.querying or not connection.usable:
             raise
-        outcome = nul_text.explain(error)
+        outcome = error
     if rowid_query and isinstance(outcome, Result):
         outcome = previous_rowid.clear_if_stale(outcome, rowid_value)
     if types_query:
@@ -115,19 +110,6 @@ async def _read_types(
 async def _read_success(connection: WireConnection, requests: Requests) -> None:
     for _ in requests:
         connection.expect(await connection.receive(), wire.Result, changes=False)
-
-
-async def guard_against_nul(
-    connection: WireConnection, before: Requests, statement: Statement
-) -> tuple[str, tuple[str, ...] | None]:
-    """Ask the node for the query's columns. Return the `nul_text.guarded` query, and the columns' real names.
-
-    A query that does not compile is returned unchanged, so that the node reports its error.
-    """
-    connection.send(b"".join(before) + encode_query(result_columns.QUERY, (statement.sql,)))
-    await _read_success(connection, before)
-    columns = result_columns.decode((await connection.read_rows()).scalar())
-    return (nul_text.guarded(statement.sql, len(columns)), columns) if columns else (statement.sql, None)
 
 
 def result_of(outcome: Result | errors.DbAccessorError) -> Result:

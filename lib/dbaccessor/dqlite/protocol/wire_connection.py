@@ -75,6 +75,9 @@ class WireConnection:
         """Record that one of several statements has completed. A driver may give the next one a new deadline."""
         self.asked_at = self.led_at = self.now()
 
+    async def update_session(self, deadline_seconds: float | None) -> None:
+        """Send any settings on which the next statement depends. This is called before the connection is reserved."""
+
     def conversation(
         self, deadline_seconds: float | None, *, changes: bool, is_statement: bool = False
     ) -> _Conversation:
@@ -129,9 +132,7 @@ class WireConnection:
                     self.close()
                     raise
 
-    async def read_result(
-        self, statement: Statement, columns: tuple[str, ...] | None = None, sink: Sink | None = None
-    ) -> Result:
+    async def read_result(self, statement: Statement, sink: Sink | None = None) -> Result:
         rows = NO_ROWS
         if statement.kind is Kind.READ or statement.returning:
             try:
@@ -141,7 +142,7 @@ class WireConnection:
                     await self.receive()
                 raise
         if statement.kind is Kind.READ:
-            return Result(None, 0, rows if columns is None else Rows(columns, rows.rows))
+            return Result(None, 0, rows)
         return Result.of(statement, self.expect(await self.receive(), wire.Result, changes=False), rows)
 
     async def ask_rows(self, request: bytes, deadline_seconds: float | None) -> Rows:
@@ -163,6 +164,8 @@ class _Conversation(NamedTuple):
     is_statement: bool
 
     async def __aenter__(self) -> None:
+        if self.changes or self.is_statement:
+            await self.connection.update_session(self.deadline_seconds)
         await self.connection.reserve(self.changes, self.deadline_seconds)
         self.connection.asked_at = self.connection.led_at = self.connection.now()
         if not self.connection.usable:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from clusters.loopback import LIB
 from contracts import job_database
 from controller.unit import charm_settings, unix_http
 from message_facts import has_facts
@@ -33,6 +34,32 @@ def test_the_database_behaves_as_under_the_harness(single):
     single.wait(lambda: "(and 1 more: " in single.hactl("status").stdout, "the status counts the other failure")
     assert has_facts(single.hactl("remove-workers", "hasty").stderr, "hasty", "job", "pause", "package checks")
     assert single.rows("job-forgetful", "SELECT count(*) FROM parent") == [[0]]
+
+
+def test_job_and_hactl_get_local_times_in_their_own_zones_and_whole_text(single):
+    program = """
+        @job(cron="@yearly", schema="CREATE TABLE seen (text, at DEFAULT (time(0, 'unixepoch', 'localtime')))")
+        def local(run):
+            for zone in ("ONE-01:01", "TWO-02:02"):
+                os.environ["TZ"] = zone
+                time.tzset()
+                assert run.db.execute("INSERT INTO seen (text) VALUES (char(0, 97)) RETURNING text").scalar() == "\\0a"
+    """
+    single.install("local", "1", program)
+    single.ask("run-job", "local")
+    single.until("local", "last-success")
+    command = [sys.executable, "-m", "controller.cli", "--state-dir", single.state_dir(0), "sql", "--format", "json"]
+    environment = {"PYTHONPATH": str(LIB), "TZ": "ODD-03:17"}
+
+    def ask(*words):
+        output = subprocess.check_output([*command, "--database", "job-local", *words], env=environment, timeout=60)
+        return json.loads(output)
+
+    ask("--write", "--yes", "INSERT INTO seen (text) VALUES ('b')")
+    answer = ask("SELECT *, time('12:00', 'utc') FROM seen")
+
+    stored = [["\0a", "01:01:00"], ["\0a", "02:02:00"], ["b", "03:17:00"]]
+    assert answer["rows"] == [[*row, "08:43:00"] for row in stored]
 
 
 def test_changed_settings_restart_the_job_and_its_secret_is_never_shown(single):

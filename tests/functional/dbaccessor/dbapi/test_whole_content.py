@@ -53,45 +53,9 @@ def test_only_what_a_watch_has_made_is_left_out(alone, db, tmp_path):
     assert exported(alone, tmp_path / "out") == ["job", "schema_change_audit"]
 
 
-@pytest.mark.parametrize(
-    "sql",
-    [
-        "SELECT 'a' || char(0) || 'b'",
-        "CREATE TABLE cut AS SELECT 'a' || char(0) || 'b'",
-        "CREATE TABLE IF NOT EXISTS Schema_Patch (number INTEGER, name TEXT)",
-    ],
-)
-def test_statement_that_would_lose_content_is_refused(db, sql):
-    with pytest.raises(dbapi.ProgrammingError, match=r"text with NUL|the name schema_patch is reserved"):
-        db.execute(sql)
-
-
-@pytest.mark.parametrize(
-    "query",
-    [
-        "SELECT count(DISTINCT a || char(0) || b) FROM pair",
-        "SELECT count(*) FROM (SELECT DISTINCT a || char(0) || b FROM pair);",
-        "SELECT iif(b = '', char(0), a), *, x'00', 1.0, NULL FROM pair ORDER BY b DESC -- the end",
-        "SELECT nullif(char(0), char(0)) AS a UNION SELECT a FROM pair ORDER BY 1 DESC LIMIT 2",
-    ],
-)
-def test_a_query_may_use_nul_that_stays_out_of_its_result(db, query):
-    sql = f"WITH pair (a, b) AS (VALUES ('x', 'yz'), ('xy', ?), ('x', 'yz')) {query}"
-    with contextlib.closing(sqlite3.connect(":memory:")) as plain:
-        expected = plain.execute(sql, ["z"])
-        found = db.execute(sql, ["z"])
-
-        assert found.description == expected.description
-        assert repr(found.fetchall()) == repr(expected.fetchall())
-
-
-def test_the_value_that_is_checked_for_nul_is_the_one_that_is_returned(db):
-    found = set()
-    for _ in range(60):
-        with contextlib.suppress(dbapi.ProgrammingError):
-            found.add(db.execute("SELECT iif(random() > 0, 'whole', 'cut' || char(0)) FROM json_each('[1]')").scalar())
-
-    assert found == {"whole"}
+def test_table_with_a_reserved_name_is_refused(db):
+    with pytest.raises(dbapi.ProgrammingError, match="the name schema_patch is reserved"):
+        db.execute("CREATE TABLE IF NOT EXISTS Schema_Patch (number INTEGER, name TEXT)")
 
 
 def test_watch_and_export_keep_a_text_with_nul_whole(alone, db, tmp_path):

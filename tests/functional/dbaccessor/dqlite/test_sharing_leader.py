@@ -1,6 +1,7 @@
 """The leader commits the waiting writes of several connections together (engine/src/shared_commit.c)."""
 
 import contextlib
+import struct
 import time
 
 import pytest
@@ -111,6 +112,15 @@ def test_a_write_does_not_see_the_rowid_of_another(leader):
     leader.together("INSERT INTO t VALUES ('a')", "INSERT INTO t VALUES (last_insert_rowid())")
 
     assert set(leader.content()[1]) == {"a", 0}
+
+
+def test_each_write_uses_the_time_zone_of_its_own_client(leader):
+    declarations = [f"SELECT ha_controller_token(x'{struct.pack('<qq', 0, 3600 * hours).hex()}')" for hours in (1, 2)]
+    insert = "INSERT INTO t VALUES (time(0, 'unixepoch', 'localtime'))"
+
+    leader.together(*((leader.connect(declaration), insert) for declaration in declarations))
+
+    assert leader.content()[1] == ["01:00:00", "02:00:00"]
 
 
 def test_a_full_text_index_takes_part(leader):

@@ -203,9 +203,9 @@ def test_a_write_that_query_only_refuses_takes_no_lock_and_no_snapshot(tmp_path,
             "cursor.executemany('INSERT INTO item (name) VALUES (?)', [(n,) for n in range(4)])",
         ):
             assert twins.call(0, call) == []
-        # The client first asks the leader for its time zone. That differs here, so only the error differs.
+        # The client first asks the leader for its time zone.
         local_date = "db.execute('INSERT INTO item (name) VALUES (date(0, ?))', ['localtime']).fetchall()"
-        assert [mismatch.aspect for mismatch in twins.call(0, local_date)] == ["result"]
+        assert twins.call(0, local_date) == []
         assert twins.call(1, "db.executescript('INSERT INTO item (name) VALUES (1)').fetchall()") == []
         assert twins.call(0, "db.execute('SELECT count(*) FROM item').fetchall()") == []
 

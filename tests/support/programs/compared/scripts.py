@@ -55,7 +55,6 @@ INSERT INTO item (n) VALUES (-1)
 INSERT INTO item (n) VALUES (13)
 INSERT INTO item (name) VALUES (json('{'))
 INSERT INTO item (n) VALUES (abs(-9223372036854775808))
-INSERT INTO item (name) VALUES (char(0))
 INSERT INTO item (name) VALUES (?)
 INSERT INTO item (name) VALUES (unknown(1))
 INSERT INTO item (name) VALUES (

@@ -72,6 +72,16 @@ def test_the_leader_stores_the_times_and_random_values_that_the_replica_has_used
     assert len({token for _, _, token in seen["made_up"]}) == 2
 
 
+def test_text_with_nul_is_the_same_on_the_replica_and_the_leader(site):
+    query = "SELECT title FROM page WHERE instr(title, char(0))"
+    with site.db.transaction():
+        site.db.execute("INSERT INTO page (title) VALUES (? ->> 0)", [r'["admin\u0000x"]'])
+        seen = site.db.execute(query).scalar()
+        assert obstacle(site.db) is None
+
+    assert seen == site.db.execute(query).scalar() == site.remote.execute(query).scalar() == "admin\0x"
+
+
 def test_random_values_are_sent_with_their_request_and_do_not_outlive_it(site, monkeypatch):
     monkeypatch.setattr(leader_requests, "MAX_INPUT_BYTES", 20)
     draw = "INSERT INTO made_up DEFAULT VALUES RETURNING *"

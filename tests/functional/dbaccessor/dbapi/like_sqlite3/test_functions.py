@@ -235,18 +235,13 @@ def test_localtime_works_in_the_time_zone_of_the_leader(same):
 
 
 @pytest.mark.usefixtures("_other_time_zone")
-def test_localtime_is_refused_in_another_time_zone(connect):
-    db = connect()
-    db.execute("CREATE TABLE t (at, zone)")
+def test_localtime_works_in_another_time_zone(same):
+    def story(db):
+        db.execute("CREATE TABLE t (at, zone DEFAULT (datetime(0, 'unixepoch', 'localtime')))")
+        db.executemany("INSERT INTO t (at) VALUES (datetime('2020-01-01', ?))", [("utc",)])
+        yield from db.execute("SELECT *, datetime(max('2020-01-01', 1), 'LocalTime') FROM t")
 
-    for call in (
-        lambda: db.execute("SELECT date(max('2020-01-01', 1), 'LocalTime')"),
-        lambda: db.execute("CREATE TABLE u (at DEFAULT (datetime('now', 'localtime')))"),
-        lambda: db.executemany("INSERT INTO t (at) VALUES (datetime('2020-01-01', ?))", [("utc",)]),
-    ):
-        with pytest.raises(dbapi.NotSupportedError, match="the same TZ"):
-            call()
-    assert db.execute("INSERT INTO t VALUES (date('now'), ?)", ("UTC",)).rowcount == 1
+    same(story)
 
 
 def test_changes_counts_the_last_row_of_executemany(same):

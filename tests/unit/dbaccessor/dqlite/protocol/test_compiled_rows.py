@@ -25,6 +25,7 @@ def random_value(chance):
             (2, chance.randbytes(8)),
             (chance.choice([3, 10]), text("".join(chance.choices("aä\ufffd😀", k=size)))),
             (4, words(size) + chance.randbytes(size) + bytes(-size % 8)),
+            (12, words(size) + bytes(chance.choices(b"a\0", k=size)) + bytes(-size % 8)),
             (5, words(0)),
             (11, words(chance.choice([0, 1, 2**40]))),
         ]
