@@ -206,12 +206,6 @@ def read_script(text: str) -> list[str]:
     return script[1:-1] if verbs[:1] == ["BEGIN"] and verbs[-1] in ("COMMIT", "END") else script
 
 
-def fails_in_part(sql: str) -> bool:
-    """Return whether this (checked) statement keeps its earlier changes if one of the later rows fails (OR FAIL)."""
-    words = [token.text for token in split(sql) if token.kind == "word"]
-    return ("OR", "FAIL") in itertools.pairwise(words)
-
-
 def savepoint_name(sql: str) -> str:
     """Return the name in this (checked) SAVEPOINT, RELEASE or ROLLBACK TO, as the statement spells it."""
     name = split(sql)[-1]

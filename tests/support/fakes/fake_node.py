@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
-from dbaccessor.dqlite.protocol import base_connection, pipeline
+from dbaccessor.dqlite.protocol import base_connection, batch, pipeline
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.network.raft_terms import TermReport
@@ -190,7 +190,8 @@ class FakeNode:
             while True:
                 count, kind, _schema, _extra = struct.unpack("<IBBH", await reader.readexactly(8))
                 body = await reader.readexactly(8 * count)
-                asked = Request(kind, _text_of(kind, body).replace(f"; {pipeline.REFRESH_SQL}", ""))
+                sql = _text_of(kind, body).removesuffix(batch.AFTER_WRITE).removeprefix(batch.BEFORE_COMMIT)
+                asked = Request(kind, sql.replace(f"; {pipeline.REFRESH_SQL}", ""))
                 if asked.text in _ROUTINE:
                     writer.write(result())
                     continue

@@ -47,8 +47,6 @@ class Batch:
     Each request is an array of values. The first `key_width` values are its key, and a batch has at most one request
     for each key. Both statements get the array of all requests as their only parameter. Each row that `ask` returns
     begins with the ordinal of its request (`key` of json_each).
-
-    A failed `write` must have no effect, so OR FAIL is rejected, and the table must not use ON CONFLICT FAIL.
     """
 
     write: str
@@ -65,9 +63,6 @@ class Batch:
             statement = statements.check(sql, ("[]",))
             if statement.kind is not kind or statement.returning:
                 raise errors.Refused(f"this {statement.verb} cannot be used as a batch's {kind.value} statement")
-        if statements.fails_in_part(self.write):
-            # OR FAIL keeps the rows written before an error, and the COMMIT that is already sent would commit them.
-            raise errors.Refused("OR FAIL is not allowed in a batch: a batch is atomic")
 
 
 @dataclass(eq=False)

@@ -15,13 +15,18 @@ from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import encode
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.dqlite.protocol.wire import RequestType
+from dbaccessor.sql import tokens
 
 
 def _encode(sql: str) -> bytes:
     return wire.encode(wire.Request(RequestType.EXEC_SQL, (0, sql)))
 
 
-_COMMIT: Final = _encode("COMMIT")
+# A failed write may keep some of its rows, for example after a trigger's RAISE(FAIL). But the node stops a request at
+# its first error, so the savepoint then does not exist, and COMMIT is never reached.
+AFTER_WRITE: Final = "; SAVEPOINT written"
+BEFORE_COMMIT: Final = "RELEASE written; "
+_COMMIT: Final = _encode(f"{BEFORE_COMMIT}COMMIT")
 _ROLLBACK: Final = _encode("ROLLBACK")
 
 
@@ -36,7 +41,9 @@ async def commit(
     BEGIN and `write` are one request. The node stops a request at its first error, so `write` never runs without a
     transaction.
     """
-    begin_and_write = wire.Request(RequestType.EXEC_SQL, (0, f"{pipeline.LOCK_SQL}; {write}"), (argument,))
+    end = tokens.split(write)[-1].end  # A trailing comment would swallow the savepoint.
+    write_sql = f"{pipeline.LOCK_SQL}; {write[:end]}{AFTER_WRITE}"
+    begin_and_write = wire.Request(RequestType.EXEC_SQL, (0, write_sql), (argument,))
     query_request = wire.Request(RequestType.QUERY_SQL, (0, query), (argument,))
     requests = encode(begin_and_write) + encode(query_request) + _COMMIT
     async with connection.conversation(deadline_seconds, changes=True):
@@ -51,7 +58,7 @@ async def _write_query_and_commit(connection: BaseConnection, requests: bytes) -
 
     response = await connection.receive()
     if isinstance(response, wire.Failure):
-        # There is nothing to commit, so the write's error is the outcome. `expect` raises it.
+        # Nothing is committed, so the write's error is the outcome. `expect` raises it.
         await _skip_query_and_commit(connection)
         connection.expect(response, wire.Result, changes=True)
 
@@ -78,7 +85,7 @@ async def _read_commit(connection: BaseConnection) -> None:
     response = await connection.receive()
     if isinstance(response, wire.Failure):
         if response.code == errors.ERROR:
-            # COMMIT found no transaction. The write has succeeded, so its outcome is unknown.
+            # The transaction has ended. The write has succeeded, so its outcome is unknown.
             connection.close()
             raise errors.Indefinite(f"the batch may have been committed: {response.message}", code=response.code)
         await _roll_back(connection, response)
@@ -86,20 +93,24 @@ async def _read_commit(connection: BaseConnection) -> None:
 
 
 async def _skip_query_and_commit(connection: BaseConnection) -> None:
-    """Read the two responses that follow a failed write. Close the connection if a transaction may still be open."""
+    """Read the two responses that follow a failed write, and roll back or close the connection."""
     try:
         with contextlib.suppress(errors.DbAccessorError):
             await connection.read_rows()
         if not connection.usable:
             return
-        response = await connection.receive()
+        if _is_plain_error(await connection.receive()):  # The savepoint is missing.
+            connection.send(_ROLLBACK)
+            response = await connection.receive()
+            if isinstance(response, wire.Result) or _is_plain_error(response):  # BEGIN may have failed.
+                return
     except (EOFError, OSError, wire.ProtocolError):
-        connection.close()
-        return
-    has_committed = isinstance(response, wire.Result)
-    had_no_transaction = isinstance(response, wire.Failure) and response.code == errors.ERROR  # BEGIN has failed.
-    if not (has_committed or had_no_transaction):
-        connection.close()
+        pass
+    connection.close()
+
+
+def _is_plain_error(response: wire.Response) -> bool:
+    return isinstance(response, wire.Failure) and response.code == errors.ERROR
 
 
 async def _roll_back(connection: BaseConnection, refusal: wire.Failure) -> None:

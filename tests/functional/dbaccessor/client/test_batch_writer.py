@@ -7,6 +7,7 @@ import json
 
 import pytest
 
+import dbaccessor
 from clusters.dqlite_nodes import InProcess, Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
@@ -196,3 +197,20 @@ def test_group_commit_outcomes_are_correct_while_leaders_die(three: Processes, d
             database.close()
 
     asyncio.run(play())
+
+
+@pytest.mark.parametrize("ending", ["", "; -- The end", " /* open"])
+def test_rows_that_a_failed_write_keeps_are_not_committed(empty, ending):
+    write = f"INSERT INTO t SELECT value->>0 FROM json_each(?){ending}"
+
+    async def play():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await database.execute("CREATE TABLE t (n)")
+            await database.execute(
+                "CREATE TRIGGER guard AFTER INSERT ON t WHEN new.n = 2 BEGIN SELECT RAISE(FAIL, 'no'); END"
+            )
+            committer = database.group_commit(Batch(write, "SELECT key FROM json_each(?)"))
+            outcomes = await asyncio.gather(*map(committer.submit, (1, 2, 3)), return_exceptions=True)
+            return [type(outcome) for outcome in outcomes], (await database.read("SELECT n FROM t")).rows
+
+    assert asyncio.run(play()) == ([tuple, errors.ConstraintFailed, tuple], ((1,), (3,)))

@@ -1,10 +1,16 @@
-"""Deliberate bugs in the values that the leader computes and sends."""
+"""Deliberate bugs in the values that the leader computes, stores and sends."""
 
 from mutation.change import Change
 
 _TESTS = "tests/functional/dbaccessor/dqlite"
 
 CHANGES = (
+    Change(
+        "a batch commits the rows that its failed write has kept, and then writes them again",
+        "dbaccessor.dqlite.protocol.batch:_COMMIT",
+        '_encode("COMMIT")',
+        "tests/functional/dbaccessor/client/test_batch_writer.py::test_rows_that_a_failed_write_keeps_are_not_committed",
+    ),
     Change(
         "a client of 0.10.0 is told that its write has failed, although the transaction keeps it",
         "engine/src/client_hooks.c",

@@ -103,7 +103,7 @@ def test_failed_begin_raises_not_ready_and_keeps_the_connection():
         assert connection.usable
 
     no_transaction = failure(errors.ERROR, "cannot commit - no transaction is active")
-    hold(play, lambda asked: {TOGETHER: BEGIN_FAILED, ASK: rows(7), "COMMIT": no_transaction}[asked.text])
+    hold(play, lambda asked: {TOGETHER: BEGIN_FAILED, ASK: rows(7)}.get(asked.text, no_transaction))
 
 
 BROKEN = failure(errors.FOREIGN_KEY, "FOREIGN KEY constraint failed")
