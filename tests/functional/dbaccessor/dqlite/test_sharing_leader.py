@@ -116,11 +116,11 @@ def test_a_write_does_not_see_the_rowid_of_another(leader):
 
 def test_each_write_uses_the_time_zone_of_its_own_client(leader):
     declarations = [f"SELECT ha_controller_token(x'{struct.pack('<qq', 0, 3600 * hours).hex()}')" for hours in (1, 2)]
-    insert = "INSERT INTO t VALUES (time(0, 'unixepoch', 'localtime'))"
+    insert = "INSERT INTO t SELECT count(*) || ' ' || time(0, 'unixepoch', 'localtime') FROM t"
 
     leader.together(*((leader.connect(declaration), insert) for declaration in declarations))
 
-    assert leader.content()[1] == ["01:00:00", "02:00:00"]
+    assert leader.content()[1] == ["0 01:00:00", "1 02:00:00"]
 
 
 def test_a_full_text_index_takes_part(leader):
