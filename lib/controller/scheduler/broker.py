@@ -23,7 +23,7 @@ from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import statements
+from dbaccessor.sql import statements, time_zone
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 
@@ -85,15 +85,16 @@ async def serving(database: FencedDatabase | None = None, limits: Limits | None 
 
     def accept() -> None:
         with contextlib.suppress(OSError):
-            data, descriptors, _, _ = socket.recv_fds(our_end, bufsize=1, maxfds=1)
-            if not data and not descriptors:
+            zone, descriptors, _, _ = socket.recv_fds(our_end, bufsize=time_zone.MAX_BYTES, maxfds=1)
+            if not zone and not descriptors:
                 loop.remove_reader(our_end)  # The job has shut the socket down.
             for descriptor in descriptors:
                 if database is None or limits is None or len(tasks) >= MAX_CONNECTIONS:
                     os.close(descriptor)
                     continue
                 os.set_inheritable(descriptor, False)
-                task = loop.create_task(_serve(descriptor, database, limits, write_lock))
+                with time_zone.on_behalf_of(zone):  # The task inherits the zone.
+                    task = loop.create_task(_serve(descriptor, database, limits, write_lock))
                 tasks.add(task)
                 task.add_done_callback(tasks.discard)
 

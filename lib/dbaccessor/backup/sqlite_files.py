@@ -19,7 +19,7 @@ from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.client.aio.namespaces import CREATE_FENCE, FENCE
 from dbaccessor.client.aio.schema import LEDGER_TABLES
 from dbaccessor.dqlite.workarounds import size_limits
-from dbaccessor.sql import column_types, internal_tables, nul_text, page_check, statements
+from dbaccessor.sql import column_types, internal_tables, page_check, statements
 from dbaccessor.sql.tokens import quoted, split
 
 _LARGE_BYTES = 16 << 20
@@ -72,7 +72,6 @@ def _refusing(source: Path) -> Iterator[None]:
 def _check_and_adapt(path: Path) -> None:
     with closing(sqlite3.connect(path, isolation_level=None)) as database:
         _refuse_empty(database)
-        _refuse_nul(database)
         _adapt(database)
 
 
@@ -124,18 +123,6 @@ def _copy(source: Path, copy: Path) -> None:
 def _refuse_empty(database: sqlite3.Connection) -> None:
     if not database.execute("SELECT 1 FROM sqlite_schema").fetchone():
         raise errors.Refused("it has no tables: if it is a copy, also copy the original's -wal file")
-
-
-def _refuse_nul(database: sqlite3.Connection) -> None:
-    """Raise Refused if a stored text value contains a NUL. Virtual tables store their text in ordinary tables."""
-    for (table,) in database.execute("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage").fetchall():
-        # Leave out virtual generated columns (2), whose functions may be missing here.
-        columns = [c for (c,) in database.execute("SELECT name FROM pragma_table_xinfo(?) WHERE hidden != 2", (table,))]
-        if match := database.execute(nul_text.finder(table, columns)).fetchone():
-            raise errors.Refused(
-                f"column {columns[match[0]]} of {table} contains text with a NUL character, which a node would"
-                " truncate: CAST such values AS BLOB, or remove the NUL"
-            )
 
 
 def _adapt(database: sqlite3.Connection) -> None:

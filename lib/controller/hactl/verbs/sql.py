@@ -20,7 +20,7 @@ from controller.unit.failure import USAGE, Failure
 from dbaccessor import errors
 from dbaccessor.cli import shell as loop
 from dbaccessor.cli import status_view
-from dbaccessor.sql import display
+from dbaccessor.sql import display, time_zone
 from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text import reader
 
@@ -130,6 +130,7 @@ class Shell:
             "namespace": self.database,
             "deadline-seconds": self.seconds,
             "unlisted": self.unlisted,
+            "time-zone": time_zone.current(),
         }
 
     def _ask(self, method: str, target: str, document: object, kind: type[_T], *, changes: bool = False) -> _T:

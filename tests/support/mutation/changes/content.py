@@ -39,18 +39,6 @@ def changed(path, folder, only=None, skims=False):
         f"{_BACKUP}::test_changed_value_fails_the_check_and_the_restore",
     ),
     Change(
-        "an imported text with NUL is cut when it is read",
-        "dbaccessor.backup.sqlite_files:_refuse_nul",
-        "lambda database: None",
-        f"{_FILES}::test_import_refuses_text_with_nul",
-    ),
-    Change(
-        "a text with NUL that a statement makes is cut",
-        "dbaccessor.sql.nul_text:may_yield",
-        "lambda tokens: False",
-        "tests/functional/dbaccessor/dbapi/test_whole_content.py::test_statement_that_would_lose_content_is_refused",
-    ),
-    Change(
         "a restore compacts a database through a read-only connection, which changes rowids",
         "dbaccessor.backup.sqlite_files:_vacuum",
         """

@@ -1,4 +1,4 @@
-"""Import and export: missing functions, text that contains NUL, and tables with our reserved names."""
+"""Import and export: missing functions, and tables with our reserved names."""
 
 import contextlib
 import sqlite3
@@ -61,18 +61,6 @@ def imported(folder, script):
     with connect(folder / "plain") as database:
         database.executescript(script)
     return sqlite_files.to_backup(folder / "plain", "main", MANIFEST, folder)
-
-
-@pytest.mark.parametrize(
-    "script",
-    [
-        "CREATE TABLE t (a, b); INSERT INTO t VALUES (x'00', 'a' || char(0) || 'b')",
-        "PRAGMA encoding = 'UTF-16le'; CREATE TABLE t (b PRIMARY KEY) WITHOUT ROWID; INSERT INTO t VALUES (char(0))",
-    ],
-)
-def test_import_refuses_text_with_nul(tmp_path, script):
-    with pytest.raises(errors.Refused, match=with_facts("column b", "t", "NUL")):
-        imported(tmp_path, script)
 
 
 @pytest.mark.parametrize(
