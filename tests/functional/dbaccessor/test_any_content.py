@@ -8,27 +8,20 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import itertools
-import os
 import random
 import re
-import secrets
 import shutil
 import sqlite3
-import time
 from pathlib import Path
 
 import pytest
 
 from clusters import carriers
 from dbaccessor.dqlite import udf_loader
-from samples import random_sql
+from samples import random_sql, seeds
 from system import engine_sqlite3
 
 udf_loader.load("sqlalchemy")  # It gives the nodes REGEXP, which backup and restore lack.
-
-SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]
-SECONDS = float(os.environ.get("HA_CONTROLLER_CONTENT_SECONDS", "60"))
 
 
 def plain(path: Path) -> contextlib.closing[sqlite3.Connection]:
@@ -93,12 +86,10 @@ def test_random_content_equals_that_of_sqlite3_after_each_step(tmp_path: Path):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(SECONDS + 900)
+@pytest.mark.timeout(seeds.CONTENT_SECONDS + 900)
 def test_random_content_with_fresh_seeds(tmp_path: Path):
     """Every tenth seed runs on whole members."""
-    ends, first = time.monotonic() + SECONDS, secrets.randbelow(10**8) * 10
-    for seed in SEEDS or itertools.takewhile(lambda _: time.monotonic() < ends, itertools.count(first)):
-        print(f"HA_CONTROLLER_SEEDS={seed}", flush=True)
+    for seed in seeds.fresh():
         (folder := tmp_path / str(seed)).mkdir()
         play(seed, folder, carriers.Nodes if seed % 10 else carriers.Services, 150)
         shutil.rmtree(folder)

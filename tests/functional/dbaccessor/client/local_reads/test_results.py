@@ -3,15 +3,12 @@
 import asyncio
 import contextlib
 import functools
-import itertools
 import json
 import os
-import secrets
 import signal
 import sqlite3
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -27,11 +24,9 @@ from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.dqlite import native
 from dbaccessor.sql import statements
 from injection.interrupter import Interrupter
-from samples import random_queries, random_sql, releases
+from samples import random_queries, random_sql, releases, seeds
 
 NUMBERS = "WITH RECURSIVE n (i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 2500) "
-SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()]
-SECONDS = float(os.environ.get("HA_CONTROLLER_CONTENT_SECONDS", "60"))
 
 
 def outcome(db, sql, values=()):
@@ -116,12 +111,11 @@ def test_random_content_reads_as_on_the_leader(pair, answers):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(SECONDS + 900)
+@pytest.mark.timeout(seeds.CONTENT_SECONDS + 900)
 def test_random_content_with_fresh_seeds(three, answers):
-    ends, first = time.monotonic() + SECONDS, secrets.randbelow(10**9)
-    for seed in SEEDS or itertools.takewhile(lambda _: time.monotonic() < ends, itertools.count(first)):
+    for seed in seeds.fresh():
         play(Pair(three, answers), seed, 100)
-        print(f"HA_CONTROLLER_SEEDS={seed}: {len(answers)} local answers in the last round", flush=True)
+        print(f"{len(answers)} local answers in the last round", flush=True)
 
 
 def test_a_streamed_result_keeps_its_state_while_later_reads_see_new_writes(pair):
