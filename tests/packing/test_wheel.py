@@ -33,6 +33,7 @@ ON_THE_WHEEL = tuple(
         "dqlite/test_sqlite_hooks.py",
         "member/test_deposed_leader.py",
         "test_any_content.py",
+        "test_any_result.py",
         "test_released_data.py",
     )
 )

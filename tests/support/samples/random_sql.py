@@ -50,9 +50,10 @@ class _Table:
 
 
 class Script:
-    """An endless series of statements."""
+    """An endless series of statements. Its triggers write to the table `trigger_log`."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, trigger_log: str = "schema_change") -> None:
+        self._trigger_log = trigger_log
         self._random = random.Random(seed)
         self._tables: list[_Table] = []
         self._virtual: list[tuple[str, str]] = []
@@ -173,8 +174,8 @@ class Script:
         table, name = self._random.choice(self._tables), self._name()
         event, row = self._random.choice((("AFTER INSERT", "new"), ("BEFORE UPDATE", "new"), ("AFTER DELETE", "old")))
         self._others.append(f"TRIGGER {name}")
-        yield "CREATE TABLE IF NOT EXISTS schema_change (script)"
-        body = f"INSERT INTO schema_change VALUES (typeof({row}.{self._of(table)}));"
+        yield f"CREATE TABLE IF NOT EXISTS {self._trigger_log} (script)"
+        body = f"INSERT INTO {self._trigger_log} VALUES (typeof({row}.{self._of(table)}));"
         yield f"CREATE TRIGGER {name} {event} ON {table.name} BEGIN {body} END"
 
     def _module(self) -> Iterator[str]:
