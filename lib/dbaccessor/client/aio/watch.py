@@ -16,7 +16,7 @@ from typing import Any, Final, Literal, Protocol, TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client import retry
-from dbaccessor.client.aio import changelog
+from dbaccessor.client.aio import changelog, conflicts
 from dbaccessor.client.aio.changelog import LOG as LOG
 from dbaccessor.client.aio.changelog import Triggers
 from dbaccessor.client.aio.transaction import Transaction
@@ -32,12 +32,6 @@ _NAME_CONFLICTS: Final = (
     "SELECT type, name FROM sqlite_schema WHERE name COLLATE NOCASE IN (SELECT value FROM json_each(:names)) AND CASE"
     f" WHEN name = '{LOG}' COLLATE NOCASE THEN type <> 'trigger' AND sql IS NOT :create"
     f" WHEN type = 'trigger' THEN NOT instr(sql, :append) ELSE type = 'index' AND tbl_name <> '{LOG}' END"
-)
-# Lists each column of a table, with its position and collation in the primary key.
-_COLUMNS: Final = (
-    "SELECT c.name, c.pk, coalesce((SELECT x.coll FROM pragma_index_list(:table) AS i, pragma_index_xinfo(i.name) AS x"
-    " WHERE i.origin = 'pk' AND x.key AND x.name = c.name), 'BINARY')"
-    " FROM pragma_table_xinfo(:table) AS c ORDER BY c.pk"
 )
 
 
@@ -71,7 +65,7 @@ class Watch:
             raise errors.Refused(f"{after!r} is not a valid change position")
         self._database = database
         self._table = "".join(c.lower() if c.isascii() else c for c in table)  # As SQLite compares names.
-        self._rowids_sql = f"SELECT json_group_object(name, rowid) AS rowids {changelog.objects(self._table)}"
+        self._state_sql = changelog.state_query(self._table)
         self._position = after
         self._deadline_seconds = deadline_seconds
         self._ready: collections.deque[Change] = collections.deque()
@@ -97,7 +91,7 @@ class Watch:
     async def _poll(self, position: str) -> bool:
         """Read the entries after `position`. Return whether there were any."""
         triggers, entries = await self._read(position)
-        if triggers is Triggers.OUTDATED:
+        if triggers in (Triggers.OUTDATED, Triggers.SLOW):
             await self._renew()
         for entry_position, name, operation, key in entries:
             if problem := self._enqueue(entry_position, name, operation, key):
@@ -112,7 +106,7 @@ class Watch:
     async def _read(self, position: str) -> tuple[Triggers, Sequence[tuple[Any, ...]]]:
         """Return the state of the triggers and the entries after `position`, both from the same snapshot."""
         sql = (
-            f"SELECT iif(seq = ?1, ({self._rowids_sql}), NULL) AS rowids, seq || '-' || tag, name, operation, key"
+            f"SELECT iif(seq = ?1, ({self._state_sql}), NULL) AS state, seq || '-' || tag, name, operation, key"
             f" FROM {LOG} WHERE seq >= ?1 ORDER BY seq LIMIT {1 + _POLL_ENTRIES}"
         )
         read = functools.partial(self._database.read, deadline_seconds=self._deadline_seconds)
@@ -125,12 +119,12 @@ class Watch:
         if not rows or rows[0][1] != position:
             await self._check_names(read)
             raise self._missed(f"the change log no longer contains position {position}")
-        return changelog.judge(self._table, json.loads(rows[0][0])), [row[1:] for row in rows[1:]]
+        return changelog.judge(self._table, rows[0][0]), [row[1:] for row in rows[1:]]
 
     def _enqueue(self, position: str, name: str, operation: Any, key: str) -> str | None:
         """Queue the entry if it is a change to our table. If it shows that changes may be missing, return why."""
         if (name, operation, key) == (LOG, changelog.DOUBT, self._table):
-            return "another trigger ran before the watch's trigger, or the table was rebuilt"
+            return "another trigger ran before the watch's, REPLACE may have deleted a row, or the table was rebuilt"
         if name != self._table:
             return None
         if operation == changelog.BEGAN:
@@ -154,30 +148,29 @@ class Watch:
     async def _install(self, tx: Transaction) -> str:
         """Make the table's triggers current, and return the log's last position."""
         await self._check_names(tx.query)
-        columns = await tx.query(_COLUMNS, {"table": self._table})
-        if not columns or self._table == LOG:
-            raise errors.Refused(f"table {self._table} does not exist or cannot be watched")
-        triggers = changelog.judge(self._table, json.loads((await tx.query(self._rowids_sql)).scalar()))
+        table = await self._describe(tx)
+        triggers = changelog.judge(self._table, (await tx.query(self._state_sql)).scalar())
         if not await tx.query("SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?", (LOG,)):
             await tx.execute(changelog.CREATE)
             triggers = Triggers.BROKEN
         if triggers is not Triggers.CURRENT:
-            for sql in changelog.renewal(self._table, self._key_columns(columns)):
+            for sql in changelog.renewal(table, triggers):
                 await tx.execute(sql)
-        last_position_sql = f"SELECT seq || '-' || tag FROM {LOG} ORDER BY seq DESC LIMIT 1"
+        last_position_sql = f"SELECT seq || '-' || tag FROM {LOG} WHERE seq > 0 ORDER BY seq DESC LIMIT 1"
         if triggers is Triggers.BROKEN or not await tx.query(last_position_sql):
             await tx.execute(f"{changelog.APPEND} VALUES (?, ?, NULL)", (self._table, changelog.BEGAN))
         return str((await tx.query(last_position_sql)).scalar())
 
-    def _key_columns(self, columns: Rows) -> dict[str, str]:
-        """Return the columns that identify a row, each with its collation."""
-        if key := {name: collation for name, key_position, collation in columns if key_position}:
-            return key
-        column_names = {name.lower() for name, *_ in columns}
-        for name in ("rowid", "_rowid_", "oid"):
-            if name not in column_names:
-                return {name: "BINARY"}
-        raise errors.Refused(f"the columns of {self._table} hide its rowid: give the table a primary key")
+    async def _describe(self, tx: Transaction) -> conflicts.Table:
+        values = {"table": self._table}
+        columns = [conflicts.Column(*row) for row in await tx.query(conflicts.COLUMNS, values)]
+        if not columns or self._table == LOG:
+            raise errors.Refused(f"table {self._table} does not exist or cannot be watched")
+        indexes = [conflicts.Index.parse(row) for row in await tx.query(conflicts.INDEXES, values)]
+        table = conflicts.Table(self._table, columns, indexes, (await tx.query(conflicts.HAS_ROWID, values)).scalar())
+        if not table.key:
+            raise errors.Refused(f"the columns of {self._table} hide its rowid: give the table a primary key")
+        return table
 
     async def _check_names(self, query: Callable[[str, Parameters], Awaitable[Rows]]) -> None:
         names = json.dumps([LOG, changelog.mark(self._table), *changelog.trigger_names(self._table)])

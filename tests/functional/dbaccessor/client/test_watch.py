@@ -9,7 +9,7 @@ import struct
 import pytest
 
 import dbaccessor
-from dbaccessor.client.aio import changelog
+from dbaccessor.client.aio import changelog, conflicts
 from dbaccessor.client.aio.schema import quoted
 
 
@@ -235,6 +235,166 @@ def test_a_change_that_a_cascade_undoes_raises_changes_missed(play):
         with pytest.raises(dbaccessor.ChangesMissed, match="another trigger"):
             await so_far(db, changes)
 
+    play(story)
+
+
+# Each is a schema with two rows, a statement, and the changes that it makes.
+REPLACEMENTS = {
+    "column": ("(k PRIMARY KEY, a UNIQUE, b)", "REPLACE INTO t VALUES (3, 'a', 0)", "-1 +3"),
+    "two rows": ("(k INTEGER PRIMARY KEY, a UNIQUE, b UNIQUE)", "REPLACE INTO t VALUES (NULL, 'a', 20)", "-1 -2 +3"),
+    "one row twice": (
+        "(k PRIMARY KEY, a UNIQUE, b UNIQUE) WITHOUT ROWID",
+        "REPLACE INTO t VALUES (3, 'a', 10)",
+        "-1 +3",
+    ),
+    "same key": ("(k PRIMARY KEY, a UNIQUE, b)", "REPLACE INTO t VALUES (1, 'a', 0)", "+1"),
+    "update": ("(k PRIMARY KEY, a UNIQUE, b)", "UPDATE OR REPLACE t SET a = 'a' WHERE k = 2", "-1 ~2"),
+    "rowid": ("(k PRIMARY KEY, a, b)", "REPLACE INTO t (rowid, k) VALUES (1, 3)", "-1 +3"),
+    "clause": (
+        "(k PRIMARY KEY, a, b INT, UNIQUE (a COLLATE NOCASE, b) ON CONFLICT REPLACE)",
+        "INSERT INTO t VALUES (3, 'A', '10')",
+        "-1 +3",
+    ),
+    "expression": (
+        "(k PRIMARY KEY, a, b); CREATE UNIQUE INDEX i ON t (lower(substr([a], 1, 1)) DESC) WHERE t.b < 15 -- c\n",
+        "REPLACE INTO t VALUES (3, 'Ab', 99), (4, 'B', 0), (5, 'Ab', 0)",
+        "+3 +4 -1 +5",
+    ),
+    "generated": (
+        "(k PRIMARY KEY, a, b, c AS (length(a) + b) UNIQUE)",
+        "UPDATE OR REPLACE t SET b = 10 WHERE k = 2",
+        "-1 ~2",
+    ),
+    "no replacement": (
+        "(k PRIMARY KEY, a UNIQUE, b)",
+        (
+            "INSERT OR IGNORE INTO t VALUES (3, 'a', 0); DELETE FROM t WHERE k = 1;"
+            "INSERT INTO t VALUES (4, 'b', 0) ON CONFLICT DO UPDATE SET k = 5; INSERT INTO t VALUES (6, 'c', 0)"
+        ),
+        "-1 -2 +5 +6",
+    ),
+    "recursive triggers": (
+        "(k PRIMARY KEY, a UNIQUE, b)",
+        "PRAGMA recursive_triggers = ON; REPLACE INTO t VALUES (3, 'a', 0)",
+        "-1 +3",
+    ),
+    "trigger": (
+        "(k PRIMARY KEY, a UNIQUE, b); CREATE TRIGGER g BEFORE INSERT ON t BEGIN UPDATE t SET b = 0; END",
+        "REPLACE INTO t VALUES (3, 'a', 1)",
+        "~1 ~2 -1 +3 ~2 ~3",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", REPLACEMENTS)
+def test_rows_that_replace_deletes_are_reported(play, name):
+    schema, script, expected = REPLACEMENTS[name]
+    signs = {"insert": "+", "update": "~", "delete": "-"}
+
+    async def story(db):
+        await db.executescript(f"CREATE TABLE t {schema}; INSERT INTO t (k, a, b) VALUES (1, 'a', 10), (2, 'b', 20)")
+        changes = await started(db, "t")
+
+        await db.executescript(f"{script}; INSERT INTO t (k, a, b) VALUES (-1, 'last', 77)")
+
+        seen = []
+        while (change := await anext(changes)).key != (-1,):
+            seen.append(f"{signs[change.operation]}{change.key[0]}")
+        assert " ".join(seen) == expected
+
+    play(story)
+
+
+def test_replace_reports_keys_of_every_type_and_a_key_that_only_compares_equal(play):
+    keys = [b"\0\xff", 0.1 + 0.2, 'é"', 2**63 - 1, "k"]
+
+    async def story(db):
+        await db.execute("CREATE TABLE new (k COLLATE NOCASE PRIMARY KEY, a UNIQUE)")
+        changes = await started(db, "new")
+
+        for key in keys:
+            await db.execute("REPLACE INTO new VALUES (?, 1)", [key])
+            await db.executescript("INSERT OR IGNORE INTO new VALUES (0, 1); UPDATE new SET a = a")
+        await db.execute("REPLACE INTO new VALUES ('K', 2)")
+
+        expected = [(operation, key) for key in keys for operation in changelog.OPERATIONS] + [("insert", "K")]
+        assert [(change.operation, *change.key) for change in await take(changes, len(expected))] == expected
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("schema", "script"),
+    [
+        ("", "CREATE UNIQUE INDEX i ON job (more); REPLACE INTO job VALUES (2, 0, 'a'); DROP INDEX i"),
+        ("CREATE UNIQUE INDEX i ON job (more)", "REPLACE INTO job VALUES (2, 0, NULL)"),
+    ],
+)
+def test_a_replace_that_the_triggers_cannot_foresee_raises_changes_missed(play, schema, script):
+    async def story(db):
+        await db.executescript(
+            f"ALTER TABLE job ADD more NOT NULL DEFAULT 'a'; INSERT INTO job (id) VALUES (1); {schema}"
+        )
+        changes = await started(db)
+
+        await db.executescript(script)
+
+        with pytest.raises(dbaccessor.ChangesMissed, match="REPLACE"):
+            await anext(changes)
+
+    play(story)
+
+
+def test_a_watch_follows_the_unique_indexes_of_its_table(play):
+    async def story(db):
+        changes = await started(db)
+        await db.executescript("INSERT INTO job VALUES (1, 'a'); CREATE UNIQUE INDEX i ON job (state)")
+        await anext(changes)
+
+        await db.executescript("REPLACE INTO job VALUES (2, 'a'); DROP INDEX i")
+
+        assert await so_far(db, changes) == [("delete", 1), ("insert", 2)]
+        await db.execute("ALTER TABLE job DROP state")
+
+    play(story)
+
+
+def test_triggers_scan_few_schema_objects_after_the_schema_has_grown(play):
+    newer = "SELECT count(*) FROM sqlite_schema WHERE rowid > (SELECT rowid FROM sqlite_schema WHERE name = ?)"
+    tables = [f"t{number}" for number in range(12)]
+
+    async def story(db):
+        changes = await started(db)
+        await db.executescript("".join(f"CREATE TABLE {table} (a UNIQUE);" for table in tables))
+        for table in tables * 2:
+            await started(db, table)
+
+        assert await so_far(db, changes) == []
+        assert await db.scalar(newer, [changelog.mark("job")]) == 0
+
+        version = await db.scalar("PRAGMA schema_version")
+        for table in (*tables, "job"):
+            await started(db, table)
+        assert await db.scalar("PRAGMA schema_version") == version
+
+    play(story)
+
+
+def test_triggers_from_0_10_0_are_replaced_without_interrupting_the_watch(play, monkeypatch):
+    async def story(db):
+        await db.execute("CREATE UNIQUE INDEX i ON job (state)")
+        with monkeypatch.context() as patch:
+            patch.setattr(conflicts, "conditions", lambda _: ())
+            patch.setattr(changelog, "_create_mark", lambda *_: mark)
+            changes = await started(db)
+        await db.execute("INSERT INTO job VALUES (1, 'a')")
+        assert (await anext(changes)).key == (1,)
+
+        await db.execute("REPLACE INTO job VALUES (2, 'a')")
+
+        assert await so_far(db, changes) == [("delete", 1), ("insert", 2)]
+
+    mark = 'CREATE INDEX "schema_change_mark_job" ON schema_change (seq) WHERE 0'
     play(story)
 
 

@@ -20,8 +20,14 @@ CHANGES = (
     Change(
         "a watch trusts triggers that a migration has made again",
         "dbaccessor.client.aio.changelog:judge",
-        "lambda table, rowids: Triggers.CURRENT if len(rowids) == 7 else original(table, rowids)",
+        "lambda table, state: Triggers.CURRENT if len(json.loads(state)) == 7 else original(table, state)",
         f"{_WATCH}::test_a_rebuild_that_keeps_the_triggers_raises_changes_missed",
+    ),
+    Change(
+        "a watch misses a row that REPLACE deletes",
+        "dbaccessor.client.aio.conflicts:conditions",
+        "lambda table: ()",
+        f"{_WATCH}::test_rows_that_replace_deletes_are_reported",
     ),
     Change(
         "a watch writes into the user's table schema_change",
