@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import logging
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
-from dbaccessor.dbapi import exceptions, regexp, regexp_samples, rewriting
+from dbaccessor.dbapi import built_ins, exceptions, regexp, rewriting
 from dbaccessor.dbapi.exceptions import REMOTE
 from dbaccessor.dbapi.rules import Rules
 from dbaccessor.dbapi.runner import Runner
+from dbaccessor.sql import internal_tables
 from dbaccessor.sql.rows import Rows
 
 log = logging.getLogger(__name__)
 
 _EXPORT: Final = "the database is not in this process; use `dbaccessor export`"
+_MENTIONS: Final = (
+    f"SELECT name, sql FROM sqlite_schema WHERE instr(upper(sql), ?) AND name NOT IN ({internal_tables.NAMES})"
+)
 
 
 def _unsupported(name: str, reason: str) -> Callable[..., NoReturn]:
@@ -72,14 +75,10 @@ class Extensions:
         """Define a SQL function, which only local reads can call.
 
         Programs often define functions that they never use, so only a call that cannot run locally raises an error.
-        Outside local reads, the member's `regexp` replaces one that behaves like it, and some framework functions are
-        rewritten as SQL.
+        Some framework functions are replaced by the member's, or rewritten as SQL. Raises NotSupportedError if this
+        would override a built-in function that the schema uses.
         """
-        self._check_open()
-        if (name.upper(), narg) == (regexp.REGEXP, 2):
-            self._define_regexp(func, deterministic=deterministic)
-        else:
-            self._define("create_function", name, func, narg, deterministic=deterministic)
+        self._define("create_function", name, func, narg, deterministic=deterministic)
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: object) -> None:
         self._define("create_aggregate", name, aggregate_class, n_arg)
@@ -113,41 +112,23 @@ class Extensions:
     def _query(self, sql: str, *values: str) -> Rows:
         raise NotImplementedError
 
-    def _is_absent_from_schema(self, name: str) -> bool:
-        raise NotImplementedError
-
     def _refuse_if_in_schema(self, name: str) -> None:
         """Refuse to replace a built-in that a statement may use without naming it, as through a column or a trigger."""
         if dependent := self._user_in_schema(name):
             raise exceptions.NotSupportedError(
-                f"{dependent} would keep using SQLite's built-in {name}, because {REMOTE}: give yours a different name"
+                f"{dependent} would keep using the built-in {name}, because {REMOTE}: remove yours, or rename it"
             )
 
     def _user_in_schema(self, name: str) -> str | None:
         """Return the name of a table, index, view or trigger that uses this function or collation."""
-        rows = self._query("SELECT name, sql FROM sqlite_schema WHERE instr(upper(sql), ?)", name.upper())
+        rows = self._query(_MENTIONS, name.upper())
         return next((dependent for dependent, sql in rows if rewriting.called(sql, {name.upper()})), None)
-
-    def _define_regexp(self, function: regexp_samples.Function | None, *, deterministic: bool) -> None:
-        definition = None if function is None else regexp_samples.Definition(function, deterministic=deterministic)
-        if definition is not None and (dependent := self._find_regexp_conflict(definition)):
-            if definition.sample() is None:
-                raise exceptions.NotSupportedError(
-                    f"{regexp.DIFFERS}; {dependent} would keep using the member's: give yours a different name"
-                )
-            regexp.warn_of_stand_in()
-        self._runner.functions.define_regexp(definition)
-
-    def _find_regexp_conflict(self, definition: regexp_samples.Definition) -> str | None:
-        """Return the name of a schema object that uses the member's `regexp`, if `definition` differs from it."""
-        # Checking the schema first avoids sampling. A framework's function has no side effects, so skip that query.
-        with contextlib.suppress(exceptions.Error):
-            if not regexp.is_of_framework(definition.function) and self._is_absent_from_schema(regexp.REGEXP):
-                return None
-        return self._user_in_schema(regexp.REGEXP) if definition.differs() else None
 
     def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
         self._check_open()
+        is_replaced = str.upper(name) == regexp.REGEXP and regexp.is_known(implementation)
+        if method != "create_collation" and built_ins.is_overridden_by(name, implementation) and not is_replaced:
+            self._refuse_if_in_schema(name)
         self._runner.functions.define(method, name, implementation, *count, **options)
 
     def _refuse_if(self, condition: bool, feature: str) -> None:

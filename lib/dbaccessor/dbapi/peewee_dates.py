@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import types
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from dbaccessor.dbapi import rewriting
+from dbaccessor.dbapi import built_ins, rewriting
 from dbaccessor.dbapi.rewriting import Edit
 from dbaccessor.sql import tokens
 from dbaccessor.sql.tokens import Token
@@ -58,13 +57,8 @@ class PeeweeDates(rewriting.Substitute):
 
 
 def _is_original(name: str, function: object) -> bool:
-    """Return whether this is peewee's own function of that name. A wrapper copies only its name and its module."""
-    return (
-        name.upper() in _FORMATS
-        and isinstance(function, types.FunctionType)
-        and function.__globals__.get("__name__") == "peewee"
-        and function.__code__.co_name == f"_sqlite_{name.lower()}"
-    )
+    """Return whether this is peewee's own function of that name."""
+    return name.upper() in _FORMATS and built_ins.origin(function) == ("peewee", f"_sqlite_{name.lower()}")
 
 
 def _edits(sql: str, sql_tokens: Sequence[Token], names: Collection[str]) -> Iterator[Edit]:

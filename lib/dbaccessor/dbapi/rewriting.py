@@ -91,7 +91,8 @@ def called(sql: str, names: Collection[str]) -> str | None:
         return None
     sql_tokens = tokens.split(sql)
     for before, token, after in zip(sql_tokens, sql_tokens[1:], [*sql_tokens[2:], sql_tokens[0]], strict=False):
-        is_call = is_sign(after, "(") and not before.is_word(*_BEFORE_TABLE)
+        is_indexed_table = before.is_word("ON") and not before.depth and sql_tokens[1].is_word("INDEX", "UNIQUE")
+        is_call = is_sign(after, "(") and not (before.is_word(*_BEFORE_TABLE) or is_indexed_table)
         is_use = is_call or before.is_word("COLLATE") or token.is_word(*_CALLING_KEYWORDS)
         if is_use and token.text.upper() in names:
             return token.text.lower()

@@ -7,7 +7,6 @@ from dbaccessor.frameworks.matching import search
 
 
 def regexp(pattern: str | bytes | None, value: object) -> bool | None:
-    # This also applies if the value is NULL, which the DB-API may have substituted for a blob.
     if isinstance(pattern, bytes):
         raise TypeError("the REGEXP pattern must be a string")
     return None if pattern is None or value is None else search.is_found(pattern, str(value))

@@ -26,22 +26,20 @@ from dbaccessor.support import interruptions
 
 # The leader's node serves no other request while it copies a database, which takes about a second per GB.
 MAX_BYTES = 256 << 20
-# For a query that the leader could answer instead, a copy is worthwhile only if it takes a few tens of milliseconds.
-MAX_OPTIONAL_BYTES = 4 << 20
 _SIZE_QUERY: Final = Query("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size")
 
 
-def read(route: SessionRoute, query: LocalQuery, max_bytes: int) -> Rows | None:
+def read(route: SessionRoute, query: LocalQuery) -> Rows | None:
     """Return a linearizable result, or None if the cluster has enough voters for replicas.
 
-    Raises Refused if the database is larger than `max_bytes`, and other DbAccessorErrors.
+    Raises Refused if the database is larger than MAX_BYTES, and other DbAccessorErrors.
     """
     retries = route.retries()
     try:
         # The files are deleted at the end of this block. The open connection can still read them until it closes.
         with tempfile.TemporaryDirectory(prefix="dbaccessor-") as folder:
             path = Path(folder, "copy")
-            is_fetched = run_blocking(retries.run(_fetch_if_cluster_is_small, route, path, max_bytes, retries.deadline))
+            is_fetched = run_blocking(retries.run(_fetch_if_cluster_is_small, route, path, retries.deadline))
             if not is_fetched:
                 return None
             connection = ReplicaConnection(path, query.definitions)
@@ -54,13 +52,13 @@ def read(route: SessionRoute, query: LocalQuery, max_bytes: int) -> Rows | None:
         raise errors.Refused(f"cannot copy the database to the temporary directory for this query: {error}") from error
 
 
-async def _fetch_if_cluster_is_small(route: SessionRoute, path: Path, max_bytes: int, deadline: float) -> bool:
+async def _fetch_if_cluster_is_small(route: SessionRoute, path: Path, deadline: float) -> bool:
     """If the cluster has too few voters for replicas, write the database to `path`, and return True."""
     leader = route.borrow(deadline, writes=False)
     try:
         voters = [member for member in await leader.cluster() if member.role is Role.VOTER]
         is_small = len(voters) < MIN_VOTERS
-        is_too_large = is_small and await _measure_bytes(route, leader, deadline) > max_bytes
+        is_too_large = is_small and await _measure_bytes(route, leader, deadline) > MAX_BYTES
         if is_small and not is_too_large:
             await _fetch(route, leader, path)
         route.release(leader)
@@ -68,7 +66,7 @@ async def _fetch_if_cluster_is_small(route: SessionRoute, path: Path, max_bytes:
         route.close_borrowed()
     if is_too_large:
         raise errors.Refused(
-            f"database {route.database} is larger than {max_bytes >> 20} MiB, so a query that calls a Python function"
+            f"database {route.database} is larger than {MAX_BYTES >> 20} MiB, so a query that calls a Python function"
             f" needs a replica: run {MIN_VOTERS} members, or compute the value in your program"
         )
     return is_small

@@ -18,8 +18,6 @@ from dbaccessor.sql.values import Value
 
 _RETRY_SECONDS: Final = 0.002
 _RECOUNT_SECONDS: Final = 0.05  # The pause between attempts that ask the leader for its voters.
-# A query that the leader could run instead waits only this long for the replica.
-_SHORT_WAIT_SECONDS: Final = 2.0
 
 
 class LocalSession(Session):
@@ -35,7 +33,6 @@ class LocalSession(Session):
         """Whether the program has defined functions, aggregates or collations, which the leader lacks."""
         self._stale_seconds = stale_seconds
         self._open_results = OpenResults()
-        self._has_timed_out = False
         # When this session's last statement on the leader ended. A later read must not see older data than that did.
         self._used_leader_at = -math.inf
 
@@ -56,21 +53,11 @@ class LocalSession(Session):
         """End the queries that still have unfetched rows."""
         self._open_results.close()
 
-    def run_here(
-        self,
-        statement: Statement,
-        values: tuple[Value, ...],
-        definitions: Definitions,
-        substitute: Statement | None = None,
-    ) -> Result | str:
+    def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str:
         """Run a query that calls the program's own functions, and so cannot go to the leader.
 
         If the replica is not ready, this method waits for it, and raises NotReady after the session's `wait_seconds`.
         If waiting would not help, it returns the reason instead of a result.
-
-        `substitute` is a query that the leader may run instead. If it is given, the wait is short, happens once per
-        outage, and ends by returning a reason. A cluster without replicas then copies only a small database, and this
-        method raises Refused for a larger one.
         """
         if statement.verb not in LOCAL_VERBS:
             return f"{statement.verb} runs on the leader"
@@ -78,20 +65,14 @@ class LocalSession(Session):
             return "a transaction is open and `local_transactions` is off"
         query = LocalQuery(statement, values, timeout_seconds=self._limits.statement_seconds, definitions=definitions)
         moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
-        wait_seconds = self._limits.wait_seconds
-        max_copy_bytes = fetched_copy.MAX_BYTES
-        if substitute is not None:
-            max_copy_bytes = fetched_copy.MAX_OPTIONAL_BYTES
-            wait_seconds = 0 if self._has_timed_out else min(wait_seconds, _SHORT_WAIT_SECONDS)
-        deadline = time.monotonic() + wait_seconds
+        deadline = time.monotonic() + self._limits.wait_seconds
         state_at_start = self.reader.state
         while True:
             result = self._read_replica(query, moment)
             state = self.reader.state
             if result is None and state.lasting:
-                result = self._read_fetched_copy(query, max_copy_bytes)
+                result = self._read_fetched_copy(query)
             if result is not None:
-                self._has_timed_out = False
                 return result
             # `lasting` means that waiting does not help, unless the state is outdated. `state_at_start` may be, and
             # each later attempt to attach yields a new object. A count of too few voters is certainly outdated here:
@@ -101,9 +82,6 @@ class LocalSession(Session):
                 return f"local reads are unavailable: {state.reason}"
             if time.monotonic() >= deadline:
                 reason = state.reason or f"it is lagging, or does not have database {self._database}"
-                self._has_timed_out = True
-                if substitute is not None:
-                    return reason
                 raise errors.NotReady(f"this query needs the replica, which is not ready: {reason}")
             time.sleep(_RECOUNT_SECONDS if state.lasting else _RETRY_SECONDS)
 
@@ -117,13 +95,13 @@ class LocalSession(Session):
             return None
         return self._make_result(query.statement, rows, types)
 
-    def _read_fetched_copy(self, query: LocalQuery, max_bytes: int) -> Result | None:
+    def _read_fetched_copy(self, query: LocalQuery) -> Result | None:
         """Run the query on a copy of the leader's database. Return None if there are enough voters for replicas."""
         types: list[str] = []
         if query.statement.wants_types:
             query = query._replace(take_types=types.extend)
         try:
-            rows = self._guarded(fetched_copy.read, self._route, query, max_bytes)
+            rows = self._guarded(fetched_copy.read, self._route, query)
         finally:
             self._used_leader_at = freshness.now()
         if rows is None:

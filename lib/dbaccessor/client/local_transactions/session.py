@@ -30,32 +30,26 @@ class ReplicaSession(LocalSession):
         # Set before the transaction gets an overlay, so `_clean_up` finds the overlay wherever a call was interrupted.
         self._last_replayable: ReplicaTransaction | None = None
 
-    def run_here(
-        self,
-        statement: Statement,
-        values: tuple[Value, ...],
-        definitions: Definitions,
-        substitute: Statement | None = None,
-    ) -> Result | str:
+    def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str:
         transaction = self.transaction
         if not transaction.is_open or statement.verb not in LOCAL_VERBS:
-            return super().run_here(statement, values, definitions, substitute)
+            return super().run_here(statement, values, definitions)
         transaction.check_alive()
         if transaction.replayable is None and transaction.is_deferred:
             return "a deferred transaction reads from the leader until its first write"
-        self._overlays.has_called_functions |= substitute is None
+        self._overlays.has_called_functions = True
         if transaction.replayable is None:
             self.run(_TAKE_LOCK, ())
         replayable = transaction.replayable
         assert isinstance(replayable, ReplicaTransaction)
-        if replayable.has_missed_replica and substitute is None:
+        if replayable.has_missed_replica:
             self._guarded(self._continue_with, replayable.replay_on_replica)
         if not replayable.is_on_replica:
             reason = f"this transaction runs on the leader because {replayable.obstacle}"
-            if replayable.is_obstacle_transient and substitute is None:
+            if replayable.is_obstacle_transient:
                 raise errors.NotReady(f"this query needs the replica, so call rollback() and retry: {reason}")
             return reason
-        query = QueryWithDefinitions(statement, values, definitions, substitute)
+        query = QueryWithDefinitions(statement, values, definitions)
         outcome = self._guarded(self._run_in_transaction, transaction, query)
         if isinstance(outcome, errors.Refused):
             raise outcome

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import importlib
 import sqlite3
 import threading
@@ -55,11 +54,6 @@ class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[mis
     def cursor(self, factory: Callable[[Any], Any] = Cursor) -> Any:  # type: ignore[override]
         return super().cursor(subclasses.rebased(factory, sqlite3.Cursor, Cursor))
 
-    def create_function(self, name: str, narg: int, func: Any, *, deterministic: bool = False) -> None:
-        if func is not None and (str.lower(name),) in _built_in_functions():
-            self._refuse_if_in_schema(name)
-        super().create_function(name, narg, func, deterministic=deterministic)
-
     def iterdump(self, **options: Any) -> Iterator[str]:  # type: ignore[override]
         """Return the database as SQL text. sqlite3 does that in Python, with ordinary queries."""
         self._check_open(any_thread=True)
@@ -89,8 +83,3 @@ class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[mis
                 "SQLite objects created in a thread can only be used in that same thread. The object was created in"
                 f" thread id {self._thread} and this is thread id {threading.get_ident()}."
             )
-
-
-@functools.cache
-def _built_in_functions() -> frozenset[tuple[str]]:
-    return frozenset(EmptyDatabase().execute("SELECT name FROM pragma_function_list WHERE type = 's'"))

@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import re
 import sqlite3
 import tempfile
 
@@ -46,19 +45,3 @@ def test_query_sees_only_committed_data_and_leaves_no_file(connect, tmp_path, mo
     monkeypatch.setattr(fetched_copy, "MAX_BYTES", 4096)
     with pytest.raises(dbapi.ProgrammingError, match="run 3 members"):
         reader.execute("SELECT twice(1)")
-
-
-def test_builtin_regexp_is_used_instead_of_copying_a_large_database(connect, monkeypatch):
-    def with_joker(pattern, text):
-        return text == "joker" or re.search(pattern, text) is not None
-
-    db = connect()
-    db.create_function("regexp", 2, with_joker)
-    assert db.execute("SELECT 'joker' REGEXP 'z'").scalar() == 1
-
-    monkeypatch.setattr(fetched_copy, "MAX_OPTIONAL_BYTES", 0)
-    db.executescript("CREATE TABLE t (a)")
-    assert db.execute("SELECT 'joker' REGEXP 'z'").scalar() == 0
-
-    db.create_function("regexp", 2, lambda pattern, text: re.search(pattern, text, re.IGNORECASE) is not None)
-    assert db.execute("SELECT 'A' REGEXP 'a'").scalar() == 1

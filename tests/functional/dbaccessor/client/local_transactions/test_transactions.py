@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import re
 import sqlite3
 import subprocess
 import sys
@@ -355,13 +354,6 @@ def test_a_transaction_waits_for_the_replica_only_once_it_calls_a_function(site,
         assert site.db.execute("SELECT twice(title) FROM page WHERE id = 2").scalar() == "newsnews"
 
     assert site.titles() == ["home", "news"]
-
-
-def test_regexp_that_the_member_can_replace_does_not_wait_for_the_replica(site, monkeypatch):
-    site.db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
-    with without_replica(site, monkeypatch), site.db.transaction():
-        site.db.execute(ADD, ("news",))
-        assert site.db.execute("SELECT id FROM page WHERE title REGEXP '^n'").fetchall() == [(2,)]
 
 
 def test_a_transaction_fails_if_its_reads_change_while_it_waits_for_the_replica(site, monkeypatch):
