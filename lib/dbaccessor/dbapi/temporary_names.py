@@ -1,45 +1,79 @@
-"""Protects a permanent table from statements that were meant for a temporary table of the same name.
+"""Rejects statements that would silently behave differently because a temporary object has ended.
 
-In SQLite, the temporary table hides the permanent one until the connection closes, but here it lasts only until the end
-of its transaction. A later `DROP TABLE` or `DELETE` that is meant to clean up the copy would then hit the original.
+In SQLite, a temporary object lasts until the connection closes, but here it lasts only until its transaction ends.
+A later statement that is meant for a temporary table would then use a permanent one of the same name, and a later write
+would skip a temporary trigger.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.sql import tokens
-from dbaccessor.sql.statements import Statement
+from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.tokens import Token
 
 LIFETIME: Final = "a temporary table, view or trigger lasts only until its transaction ends"
 HIDDEN_QUERY: Final = (
-    "SELECT t.name FROM temp.sqlite_schema AS t JOIN main.sqlite_schema AS m ON t.name = m.name COLLATE NOCASE"
-    " WHERE t.type IN ('table', 'view') AND m.type IN ('table', 'view')"
+    "SELECT iif(t.type = 'trigger', 'trigger', 'table'), t.name FROM temp.sqlite_schema AS t"
+    " JOIN main.sqlite_schema AS m ON t.tbl_name = m.name COLLATE NOCASE"
+    " WHERE t.type <> 'index' AND m.type IN ('table', 'view')"
 )
+
+# Each is a row of HIDDEN_QUERY, with the name in upper case.
+Names = frozenset[tuple[str, str]]
 
 
 class TemporaryNames:
-    """The names that a temporary table or view of one connection has hidden in its earlier transactions."""
+    """The temporary objects of one connection's earlier transactions that affected permanent tables or views."""
 
     def __init__(self) -> None:
-        self._expired: set[str] = set()  # SQLite would still hide these.
+        self._expired: Names = frozenset()  # SQLite would still have these.
 
-    def check(self, statement: Statement, hidden_now: frozenset[str]) -> None:
-        """Raise NotSupportedError if this write would change a table that SQLite would still hide."""
-        if self._expired:
-            schema, name = tokens.target(statement.sql, statement.verb)
-            if not schema and name.upper() in self._expired and name.upper() not in hidden_now:
+    def check(self, statement: Statement, present: Names) -> None:
+        """Raise NotSupportedError if the statement might use an object that SQLite would still have."""
+        if not self._expired or statement.kind not in (Kind.READ, Kind.WRITE):
+            return
+        for kind, name in sorted(self._expired - present):
+            shown = name.lower()
+            if kind == "table" and _mentions(statement, name):
                 raise NotSupportedError(
-                    f"{LIFETIME}, so {name} now refers to the permanent one: to modify it, write main.{name}"
+                    f"{LIFETIME}, so {shown} now refers to the permanent one: to use it, write main.{shown}"
+                )
+            if kind == "trigger" and statement.counts_rows:
+                raise NotSupportedError(
+                    f"{LIFETIME}, so this write would skip {shown}: create the trigger in each transaction, or"
+                    f" execute DROP TRIGGER IF EXISTS temp.{shown}"
                 )
 
     def note_drop(self, statement: Statement) -> None:
         """Record a successful DROP."""
-        schema, name = tokens.target(statement.sql, statement.verb)
-        if schema.upper() == "TEMP":
-            self._expired.discard(name.upper())
+        sql_tokens = tokens.split(statement.sql)
+        name = sql_tokens[-1].text.upper()
+        schema = sql_tokens[-3].text.upper() if sql_tokens[-2].text == "." else ""
+        if sql_tokens[1].is_word("TRIGGER") and schema != "MAIN":
+            self._expired -= {("trigger", name)}
+        elif sql_tokens[1].is_word("TABLE", "VIEW") and schema == "TEMP":
+            self._expired -= {("table", name)}
 
-    def expire(self, names: frozenset[str]) -> None:
-        """Record the names that were hidden when a transaction committed."""
+    def expire(self, names: Names) -> None:
+        """Record the objects that were present when a transaction committed."""
         self._expired |= names
+
+
+def _mentions(statement: Statement, name: str) -> bool:
+    """Return whether the statement may refer to this table without naming its schema."""
+    schema, target = tokens.target(statement.sql, statement.verb)
+    if not schema and target.upper() == name:
+        return True
+    sql_tokens = tokens.split(statement.sql)
+    return any(
+        token.text.upper() == name and _may_precede_table(before) and after.text != "."
+        for before, token, after in zip(sql_tokens, sql_tokens[1:], [*sql_tokens[2:], sql_tokens[0]], strict=False)
+    )
+
+
+def _may_precede_table(token: Token) -> bool:
+    return token.is_word("FROM", "JOIN", "IN", "ON") or rewriting.is_sign(token, ",(")

@@ -134,11 +134,27 @@ def test_a_temporary_table_hides_a_permanent_one_which_no_later_cleanup_hits(db)
             db.execute("UPDATE t SET name = 'copy'")
             assert db.execute("SELECT name FROM t").scalar() == "copy"
 
-    for sql in ("DROP TABLE IF EXISTS t", "WITH x AS (SELECT 1) DELETE FROM `t`", "UPDATE OR FAIL t SET name = 1"):
+    for sql in (
+        *("DROP TABLE IF EXISTS t", "WITH x AS (SELECT 1) DELETE FROM `t`", "UPDATE OR FAIL t SET name = 1"),
+        *("SELECT name FROM t", "INSERT INTO main.t (name) SELECT name FROM (SELECT 1), T", "PRAGMA table_info(t)"),
+    ):
         with pytest.raises(dbapi.NotSupportedError, match=r"write main\.t"):
             db.execute(sql)
-    assert db.execute("SELECT name FROM t").scalar() == "kept"
+    assert db.execute("SELECT t.id, t.name FROM main.t").fetchall() == [(1, "kept")]
     assert db.execute("DELETE FROM main.t").rowcount == 1
+
+
+def test_no_write_skips_a_temporary_trigger_that_sqlite_would_still_have(db):
+    for _ in range(2):
+        with db.transaction():
+            db.execute("CREATE TEMP TRIGGER shout AFTER INSERT ON t BEGIN UPDATE t SET name = upper(name); END")
+            db.execute("REPLACE INTO t VALUES (1, 'a')")
+
+    with pytest.raises(dbapi.NotSupportedError, match="would skip shout"):
+        db.execute(INSERT, ["b"])
+    db.execute("DROP TRIGGER IF EXISTS shout")
+    db.execute(INSERT, ["c"])
+    assert db.execute("SELECT name FROM t ORDER BY id").fetchall() == [("A",), ("c",)]
 
 
 @pytest.mark.parametrize(
