@@ -102,6 +102,7 @@ class AsyncDatabase(_Statements):
     async def _borrow(self) -> AsyncIterator[AsyncTransaction]:
         """Lend a connection to the block. If the block raises, the connection is rolled back and closed."""
         borrowed = self._idle.pop() if self._idle else AsyncTransaction(self._connect())
+        borrowed._connection._transactions.counters.forget()
         try:
             yield borrowed
             if borrowed._connection.in_transaction:

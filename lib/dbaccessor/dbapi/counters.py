@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import itertools
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -11,7 +12,7 @@ from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dbapi.rewriting import Edit
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import tokens
+from dbaccessor.sql import counters, statements, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.tokens import Token
@@ -49,16 +50,23 @@ class Counters:
         """The result of the last statement that inserted a row. After an upsert that did not, it has no rowid."""
         self.last_rowid = LastRowid(self.inserted)
         self._is_after_upsert = False
+        self._unknown: dict[str, str] = {}  # The SQL functions that are rejected, each with the reason.
 
-    def read(self, query: Query) -> dict[str, int | None]:
-        """Return the value of each SQL function."""
+    def forget(self) -> None:
+        """Reject each SQL function until a statement has set it, because the connection has a new user."""
+        self._unknown = dict(counters.UNSET_REASONS)
+
+    def read(self, query: Query) -> dict[str, int | str | None]:
+        """Return the value of each SQL function, or the reason why it is unknown."""
         rowid = self.last_rowid.read(query)
-        return {"LAST_INSERT_ROWID": rowid, "CHANGES": self.changes, "TOTAL_CHANGES": self.total_changes}
+        values = {counters.ROWID: rowid, counters.CHANGES: self.changes, counters.TOTAL_CHANGES: self.total_changes}
+        return {**values, **self._unknown}
 
     def note(self, statement: Statement, result: Result) -> bool:
         """Record a successful statement that `counts_rows`. Return whether the node reported a new rowid."""
         self.total_changes += result.rows_affected
         self.changes = result.rows_affected
+        self._unknown.pop(counters.CHANGES, None)
         if statement.verb not in ("INSERT", "REPLACE"):
             return False
         # After a plain insert, an ignored insert shows that row's id, as in sqlite3. After an upsert, it shows none.
@@ -73,10 +81,18 @@ class Counters:
             self.inserted = result
         if has_rowid:
             self.last_rowid = LastRowid(result)
+            if result._rowid.value is not None:
+                self._unknown.pop(counters.ROWID, None)
         elif statement.inserts:  # An upsert also reports 0 if it has only updated.
             nonzero, tables = self.last_rowid
             self.last_rowid = LastRowid(nonzero, tables | {_table_of(statement.sql, statement.verb)})
         return has_rowid
+
+    def note_failure(self, statement: Statement) -> None:
+        """Record a failed statement that `counts_rows`. The node does not report how far it got."""
+        self._unknown[counters.CHANGES] = "the last write failed: use the rowcount of a successful one"
+        if _continues_after_insert(statement, tokens.split(statement.sql)):
+            self._unknown[counters.ROWID] = "the last insert failed, possibly after some of its rows: use RETURNING"
 
     def count_only_last_row(self) -> None:
         """Correct `changes()` after one statement has inserted several rows of an `executemany`."""
@@ -91,8 +107,11 @@ class CounterCalls(rewriting.Rewrite):
     """
 
     triggers = ("last_insert_rowid", "changes")
+    sees_definitions = True  # For CREATE TABLE AS.
 
-    def __init__(self, read: Callable[[], Mapping[str, int | None]], is_known_to_leader: Callable[[], bool]) -> None:
+    def __init__(
+        self, read: Callable[[], Mapping[str, int | str | None]], is_known_to_leader: Callable[[], bool]
+    ) -> None:
         self._read = read
         self._is_known_to_leader = is_known_to_leader
 
@@ -100,13 +119,36 @@ class CounterCalls(rewriting.Rewrite):
         return _CALL.search(sql) is not None
 
     def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:
+        statement = statements.read(sql)
+        if not statement.called_counters:
+            return
+        if statement.verb == "CREATE":
+            raise NotSupportedError("CREATE TABLE AS cannot read the connection's counters: pass the value instead")
         values = self._read()
+        for counter in sorted(statement.called_counters):
+            if isinstance(reason := values[counter], str):
+                raise NotSupportedError(counters.describe_unavailable(counter, reason))
         for name, opening, closing in zip(found, found[1:], found[2:], strict=False):
             if name.is_word(*values) and rewriting.is_sign(opening, "(") and rewriting.is_sign(closing, ")"):
-                if (value := values[name.text]) is not None:
+                if (value := values[name.text]) is None:
+                    if not self._is_known_to_leader():
+                        raise NotSupportedError(
+                            f"{name.text.lower()}() is not available after this write: use RETURNING"
+                        )
+                elif name.text == counters.ROWID and _continues_after_insert(statement, found):
+                    # The node's value is 0 until this transaction has inserted a row.
+                    yield Edit(name.start, closing.end, f"coalesce(nullif(last_insert_rowid(), 0), {value})")
+                else:
                     yield Edit(name.start, closing.end, f"(/*{name.text}*/0 + {value})")
-                elif not self._is_known_to_leader():
-                    raise NotSupportedError(f"{name.text.lower()}() is not available after this write: use RETURNING")
+
+
+def _continues_after_insert(statement: Statement, sql_tokens: Sequence[Token]) -> bool:
+    """Return whether the statement may evaluate an expression after it has inserted a row."""
+    if statement.verb not in ("INSERT", "REPLACE"):
+        return False
+    outer = [token for token in sql_tokens if not token.depth]
+    has_rows = any(rewriting.is_sign(a, ")") and rewriting.is_sign(b, ",") for a, b in itertools.pairwise(outer))
+    return has_rows or any(token.is_word("SELECT", "RETURNING") for token in outer)
 
 
 @functools.lru_cache(32)

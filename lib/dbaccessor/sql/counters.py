@@ -7,7 +7,6 @@ reports after an insert into a WITHOUT ROWID table.
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Sequence
 from typing import Final
 
@@ -16,6 +15,7 @@ from dbaccessor.sql.tokens import Token
 
 ROWID: Final = "LAST_INSERT_ROWID"
 CHANGES: Final = "CHANGES"
+TOTAL_CHANGES: Final = "TOTAL_CHANGES"
 # Sets the connection's last_insert_rowid() to its argument.
 FUNCTION: Final = "ha_controller_set_rowid"
 SET_ROWID: Final = f"SELECT {FUNCTION}(?) WHERE last_insert_rowid() = 0"
@@ -28,9 +28,34 @@ CLEAR_UNREAD_ROWID: Final = (
 CLEAR_ROWID: Final = f"SELECT {FUNCTION}(0)"
 READ_ROWID: Final = "SELECT last_insert_rowid()"
 CLEAR_CHANGES: Final = f"DELETE FROM {MARKS} WHERE 0"
+# This counts other callers' changes too, so only the difference between two results in one transaction is meaningful.
+READ_POOLED_TOTAL: Final = "SELECT total_changes() AS of_pooled_connection"
+# Why a task cannot read a counter that it shares with other tasks.
+UNSET_REASONS: Final = {
+    ROWID: "no insert in this transaction has set it: insert the row in the same transaction, or use RETURNING",
+    CHANGES: "no write in this transaction has set it: run the write in the same transaction, or use rows_affected",
+    TOTAL_CHANGES: "tasks share their connections: add up rows_affected instead",
+}
 
 
 def called_by(tokens: Sequence[Token]) -> frozenset[str]:
-    """Return which of ROWID and CHANGES the statement calls."""
-    names = frozenset(name.text.upper() for name, after in itertools.pairwise(tokens) if after.text == "(")
-    return names & {ROWID, CHANGES}
+    """Return the counters that the statement's own text reads when it runs."""
+    if _is_stored(tokens):
+        return frozenset()
+    names = (
+        name.text.upper()
+        for name, opening, closing in zip(tokens, tokens[1:], tokens[2:], strict=False)
+        if opening.text == "(" and closing.text == ")"
+    )
+    return frozenset(names).intersection(UNSET_REASONS)
+
+
+def describe_unavailable(counter: str, reason: str) -> str:
+    return f"{counter.lower()}() is not available because {reason}"
+
+
+def _is_stored(tokens: Sequence[Token]) -> bool:
+    """Return whether the statement is a definition that runs none of its expressions, unlike CREATE TABLE AS."""
+    is_table = any(token.is_word("TABLE") for token in tokens[1:3])
+    has_query = is_table and any(token.is_word("AS") and not token.depth for token in tokens)
+    return tokens[0].is_word("CREATE", "ALTER") and not has_query

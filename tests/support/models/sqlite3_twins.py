@@ -111,6 +111,7 @@ class Twins(contextlib.ExitStack):
         ours = self.ours.connections[number]
         ours._transactions.counters.last_rowid = LastRowid(Result(rowid, 1))
         ours._transactions.counters.changes = changes
+        ours._transactions.counters._unknown.clear()
         ours._transactions._record.has_inserted = False
 
 

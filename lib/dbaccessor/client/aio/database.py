@@ -27,7 +27,7 @@ from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import ConnectionBudget
 from dbaccessor.client.aio.shared_write import SharedWrite
-from dbaccessor.client.aio.task_counters import TaskCounters
+from dbaccessor.client.aio.task_counters import Counters
 from dbaccessor.client.aio.transaction import PoolRoute, Transaction
 from dbaccessor.client.aio.watch import Watch
 from dbaccessor.client.aio.write_order import Turn, WriteOrder
@@ -94,7 +94,6 @@ class Database:
         self._budget = budget
         self._committers: list[GroupCommit] = []
         self._order = WriteOrder(self._writers, Backlog(lambda deadline: self._route(False, deadline)), name)
-        self._counters = TaskCounters()
         self._measured = self._writers.measured
         self.waiting_patches: dict[int, str] = {}
         """The schema patches that were deferred when this program called `create_database`, as names by number."""
@@ -186,16 +185,11 @@ class Database:
                 stack.callback(last_write.note)
             with local_writers.writing() as route.writer:
                 await retry.Retries(route.deadline, self._is_closed).run(begin)
-                counters = self._counters.begin()
-                transaction = Transaction(
-                    replayable, route, read_only=read_only, foreign_keys=replayable.foreign_keys, counters=counters
-                )
+                transaction = Transaction(replayable, route, read_only=read_only, foreign_keys=replayable.foreign_keys)
                 try:
                     await route.writer.open(self._connector.own_name, route.deadline, read_only=read_only)
                     yield transaction
                     await transaction.commit()
-                    if not read_only:
-                        self._counters.keep(counters)
                 except BaseException as error:
                     await transaction.roll_back(error)
                     raise
@@ -252,7 +246,13 @@ class Database:
         deadline = self._writers.deadline(deadline_seconds)
         with RequestMetrics(self._measured, self._connector) as request:
             statement = statements.read(sql)
-            if not statement.counts_rows or statement.called_counters:
+            Counters().check(statement)
+            if statement.temporary:
+                raise errors.Refused(
+                    f"this {statement.verb} statement would have no effect, because its result lasts only until its"
+                    " transaction ends: run it in the transaction that needs it"
+                )
+            if not statement.counts_rows:
                 return await self._run(lambda tx: tx.execute(sql, params), request, deadline)
             statement = statement.with_rowid if statement.is_upsert else statement
             write = Write(Call(statement, statement.bind(params)), deadline)
@@ -264,10 +264,7 @@ class Database:
                         result = await self._commit_in_turn(write, turn, request, lambda tx: tx.execute(sql, params))
             finally:
                 last_write.note()
-            counters = self._counters.begin()
-            result = counters.note(statement, result)
-            self._counters.keep(counters)
-            return result
+            return Counters().note(statement, result)
 
     async def _take_outcome(self, write: Write, request: RequestMetrics) -> Result:
         """Return the result that a group has set for the write, or raise its error."""
@@ -315,6 +312,7 @@ class Database:
         """
         deadline = self._writers.deadline(deadline_seconds)
         query = Query(sql, params)
+        Counters().check(query.statement)
 
         async def fetch(connection: Connection) -> tuple[str, ...]:
             request.attempt()
@@ -372,6 +370,7 @@ class Database:
 
         with RequestMetrics(self._measured, self._connector) as request:
             query = Query(sql, params)
+            Counters().check(query.statement)
             try:
                 return await retry.Retries(deadline, self._is_closed).run(attempt)
             except errors.Refused as error:

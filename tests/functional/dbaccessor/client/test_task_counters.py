@@ -31,16 +31,53 @@ async def together(database, *calls):
     return await asyncio.gather(*tasks)
 
 
-def test_changes_counts_only_within_the_transaction(play):
-    async def story(database):
-        insert = database.execute("INSERT INTO t VALUES (1), (2), (3)")
-        assert (await together(database, insert, seen_by(database, "changes()")))[1] == 0
+@pytest.mark.parametrize("counter", ["last_insert_rowid", "changes", "total_changes"])
+def test_a_counter_that_an_earlier_call_has_set_is_refused(play, counter):
+    async def in_block(database, **options):
+        async with database.transaction(**options) as tx:
+            await tx.query(sql)
 
+    async def story(database):
+        await database.execute("INSERT INTO t VALUES (1), (2)")
+        for call in (
+            lambda: seen_by(database, f"{counter}()"),
+            lambda: database.scalar(sql),
+            lambda: anext(database.stream(sql)),
+            lambda: database.execute(f"CREATE TABLE copy AS {sql}"),
+            lambda: in_block(database),
+            lambda: in_block(database, read_only=True),
+        ):
+            with pytest.raises(dbaccessor.Refused, match=rf"{counter}\(\) is not available"):
+                await call()
+
+    sql = f"SELECT {counter}()"
+    play(story)
+
+
+def test_a_transaction_reads_the_counters_that_it_has_set(play):
+    async def story(database):
+        await database.execute("CREATE TABLE changes (id INTEGER PRIMARY KEY, previous DEFAULT (last_insert_rowid()))")
         async with database.transaction() as tx:
-            await tx.execute("DELETE FROM t")
-            assert await seen_by(tx, "changes()") == 3
-        async with database.transaction() as tx:
-            assert await seen_by(tx, "changes()") == 0
+            await tx.execute("DELETE FROM seen WHERE 0")
+            with pytest.raises(dbaccessor.Refused, match="no insert in this transaction"):
+                await tx.query("SELECT last_insert_rowid()")
+            await asyncio.shield(tx.execute("INSERT INTO changes (id) VALUES (7), (8)"))
+            assert (await tx.query("SELECT last_insert_rowid(), changes()")).one() == (8, 2)
+
+            await tx.executemany("INSERT INTO t VALUES (?) ON CONFLICT DO UPDATE SET id = id", [[9]])
+            with pytest.raises(dbaccessor.Refused, match="RETURNING"):
+                await tx.query("SELECT last_insert_rowid()")
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    "sql", ["PRAGMA recursive_triggers = ON", "CREATE TEMP TRIGGER g AFTER INSERT ON t BEGIN DELETE FROM seen; END"]
+)
+def test_a_statement_whose_effect_would_end_with_the_call_is_refused(play, sql):
+    async def story(database):
+        with pytest.raises(dbaccessor.Refused, match="in the transaction that needs it"):
+            await database.execute(sql)
 
     play(story)
 
@@ -53,22 +90,6 @@ def test_a_pragma_in_a_read_does_not_stay_on_the_connection(play):
         assert await database.scalar("PRAGMA secure_delete") == before
         assert [row async for row in database.stream("PRAGMA secure_delete(OFF)")] == [(0,)]
         assert await database.scalar("PRAGMA secure_delete") == before
-
-    play(story)
-
-
-def test_each_task_finds_only_its_own_rowid(play):
-    async def insert_and_look(database, rowid):
-        await database.execute("INSERT INTO t VALUES (?)", [rowid])
-        return await seen_by(database, "last_insert_rowid()")
-
-    async def story(database):
-        assert await together(database, *(insert_and_look(database, n) for n in (7, 8, 9))) == [7, 8, 9]
-        assert await seen_by(database, "last_insert_rowid()") == 0
-
-        assert await insert_and_look(database, 10) == 10
-        async with database.transaction() as tx:
-            assert await insert_and_look(tx, 11) == 11
 
     play(story)
 

@@ -62,6 +62,6 @@ def changed(connection, before, call, after, *more):
         "changes() counts the rows of another task",
         "dbaccessor.sql.counters:called_by",
         "lambda tokens: frozenset()",
-        f"{_COUNTERS}::test_changes_counts_only_within_the_transaction",
+        f"{_COUNTERS}::test_a_counter_that_an_earlier_call_has_set_is_refused",
     ),
 )

@@ -7,6 +7,8 @@ import dbaccessor
 from programs.compared import facts, scripts
 from programs.compared.facts import note
 
+# A counter is only available in the transaction that has set it.
+_WRITES = [sql for sql in scripts.WRITES if "last_insert_rowid()" not in sql and "changes()" not in sql]
 _TABLE = "CREATE TABLE visit (id INTEGER PRIMARY KEY, who)"
 _INSERT = "INSERT INTO visit (who) VALUES (?)"
 _SECONDS = 60
@@ -49,7 +51,7 @@ async def _in_turn(db, lines):
 
 async def writes(db):
     await db.executescript(scripts.SCHEMA)
-    await _in_turn(db, scripts.WRITES + scripts.FAILURES)
+    await _in_turn(db, _WRITES + scripts.FAILURES)
 
 
 async def definitions(db):
@@ -60,13 +62,13 @@ async def definitions(db):
 async def writes_in_a_transaction(db):
     await db.executescript(scripts.SCHEMA)
     async with db.transaction(deadline_seconds=_SECONDS) as tx:
-        await _in_turn(tx, scripts.WRITES + scripts.FAILURES)
+        await _in_turn(tx, _WRITES + scripts.FAILURES)
 
 
 async def gathered_writes(db):
     await db.executescript(scripts.SCHEMA)
     ending = ["INSERT INTO child (later) VALUES (99)", "INSERT OR ROLLBACK INTO item (id) VALUES (1)"]
-    lines = scripts.WRITES + ending + scripts.FAILURES
+    lines = _WRITES + ending + scripts.FAILURES
     await asyncio.gather(*(_attempt(sql, db.execute(sql, deadline_seconds=_SECONDS)) for sql in lines))
 
 
@@ -84,7 +86,6 @@ async def gathered_calls_of_several_kinds(db):
         f"INSERT INTO visit (who) VALUES (({slow}))",
         "INSERT INTO visit (who) VALUES (zeroblob(2000000))",
         "UPDATE visit SET who = length(who)",
-        "INSERT INTO visit (who) VALUES (changes())",
     ]
     await asyncio.gather(*(_attempt(sql, db.execute(sql, deadline_seconds=_SECONDS)) for sql in lines))
 
@@ -93,16 +94,6 @@ async def closed_database(db):
     await db.execute(_TABLE)
     db.close()
     await asyncio.gather(*(_attempt(f"write {n}", db.execute(_INSERT, [n])) for n in range(3)))
-
-
-async def each_task_has_its_last_rowid(db):
-    async def write(n):
-        result = await db.execute(_INSERT, [None])
-        told = await db.execute("UPDATE visit SET who = id WHERE id = last_insert_rowid() RETURNING id")
-        return n, result.last_insert_id == told.returned.scalar()
-
-    await db.execute(_TABLE)
-    note("agree", await asyncio.gather(*map(write, range(20))))
 
 
 async def queries(db):

@@ -144,6 +144,39 @@ def test_rowids_and_counts_are_never_those_of_another_connection(db, connect):
         assert db.execute("SELECT last_insert_rowid(), total_changes()").fetchall() == [(6, 2)]
 
 
+@pytest.mark.parametrize("level", [None, ""])
+def test_last_insert_rowid_follows_the_rows_of_its_own_statement(same, level):
+    def story(db):
+        db.executescript("CREATE TABLE n (id INTEGER PRIMARY KEY, previous); INSERT INTO n VALUES (5, NULL)")
+        db.execute("INSERT INTO n (previous) VALUES (last_insert_rowid()), (last_insert_rowid())")
+        db.execute("INSERT INTO n (previous) SELECT last_insert_rowid() FROM (VALUES (1), (2))")
+        cursor = db.execute("INSERT INTO n DEFAULT VALUES RETURNING last_insert_rowid()")
+        yield cursor.fetchall(), cursor.description
+        yield db.execute("SELECT * FROM n").fetchall()
+
+    same(story, isolation_level=level)
+
+
+def test_a_counter_that_the_client_cannot_know_is_refused(db):
+    db.execute("INSERT INTO t VALUES (5, 'a')")
+    with pytest.raises(dbapi.NotSupportedError, match="CREATE TABLE AS"):
+        db.execute("CREATE TABLE u AS SELECT last_insert_rowid()")
+
+    with pytest.raises(dbapi.IntegrityError):
+        db.execute("INSERT INTO t VALUES (5, 'b')")
+    with pytest.raises(dbapi.NotSupportedError, match="the last write failed"):
+        db.execute("SELECT changes()")
+    assert db.execute("SELECT last_insert_rowid()").scalar() == 5
+
+    with db.transaction():
+        with pytest.raises(dbapi.IntegrityError):
+            db.execute("INSERT OR FAIL INTO t VALUES (6, 'c'), (5, 'd')")
+        with pytest.raises(dbapi.NotSupportedError, match="the last insert failed"):
+            db.execute("SELECT last_insert_rowid()")
+    db.execute("INSERT INTO t VALUES (7, 'e')")
+    assert db.execute("SELECT last_insert_rowid(), changes()").fetchall() == [(7, 1)]
+
+
 def test_last_insert_rowid_outlasts_an_insert_without_rowid(same):
     def story(db):
         db.executescript(f"{TABLE}; CREATE TABLE tag (name PRIMARY KEY, t) WITHOUT ROWID")
