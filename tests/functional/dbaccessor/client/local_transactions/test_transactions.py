@@ -218,10 +218,11 @@ def test_a_python_function_reads_the_writes_of_its_transaction(site):
 
 def test_python_function_never_overrides_a_builtin_in_a_write(site):
     called = []
-    site.db.create_function("upper", 1, called.append, deterministic=True)
+    site.db.create_function("quote", 1, called.append, deterministic=True)
+    site.remote.executescript("ALTER TABLE page ADD quoted AS (quote(title))")
     with site.db.transaction():
-        site.db.execute("SELECT upper(1)")
-        assert site.db.execute(f"{ADD} RETURNING shout", ("news",)).scalar() == "NEWS"
+        site.db.execute("SELECT quote(1)")
+        assert site.db.execute(f"{ADD} RETURNING quoted", ("news",)).scalar() == "'news'"
 
     assert called == [1]
 
