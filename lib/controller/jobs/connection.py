@@ -70,10 +70,6 @@ class JobSession:
         if not wanted:
             raise errors.Refused("foreign keys are always on for a job: rebuild a table in a schema patch")
 
-    def limit_wait(self, seconds: float) -> contextlib.AbstractContextManager[None]:
-        """Do nothing, because controllerd decides how long a job's statements wait."""
-        return contextlib.nullcontext()
-
     def begin(self) -> None:
         if self.transaction.is_open:
             raise errors.Refused("cannot start a transaction within a transaction", code=errors.ERROR)

@@ -28,8 +28,6 @@ from dbaccessor.sql import tokens
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.support import interruptions
 
-# A query that only saves work must not make the program wait out an outage.
-_OPTIONAL_QUERY_SECONDS: Final = 1.0
 _INTERRUPTED: Final = (
     "this call interrupted another call on the same connection and had no effect: a signal handler should only set a"
     " flag or raise an exception"
@@ -274,17 +272,6 @@ class Connection(Extensions):
     def _query(self, sql: str, *values: str) -> Rows:
         """Run an internal query, which bypasses the program's trace callback and factories."""
         return self._transactions.query_without_snapshot(sql, *values)
-
-    @exclusive
-    def _is_absent_from_schema(self, name: str) -> bool:
-        """Return whether no schema object uses `name`.
-
-        Returns False without checking if a transaction is open, because the query could take the write lock.
-        """
-        if self._transactions.is_open:
-            return False
-        with self._session.limit_wait(_OPTIONAL_QUERY_SECONDS):
-            return self._user_in_schema(name) is None
 
     @exclusive
     def _end(self, verb: str) -> None:

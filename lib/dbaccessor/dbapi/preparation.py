@@ -38,10 +38,7 @@ class Preparer:
         self._triggers = frozenset().union(*triggers)
 
     def prepare(self, sql: str) -> Prepared | Result:
-        """Return the same as `check_and_rewrite`, or the result of a statement that the connection handles itself.
-
-        Unlike `check_and_rewrite`, this leaves REGEXP alone in a query that may call the program's own function.
-        """
+        """Return the same as `check_and_rewrite`, or the result of a statement that the connection handles itself."""
         self.limits.check_length(sql)
         find = _find_in_short if len(sql) <= statements.MAX_SHORT_CHARACTERS else _find
         words = find(self._triggers, sql)
@@ -52,8 +49,6 @@ class Preparer:
         for answer in self._answers:
             if not words.isdisjoint(answer.triggers) and (result := answer.result(sql)) is not None:
                 return result
-        if "regexp" in words and self._functions.tries_own_regexp(statements.read(sql)):
-            words -= {"regexp"}
         return self._rewrite(sql, words)
 
     def check_and_rewrite(self, sql: str) -> Prepared:
@@ -63,8 +58,6 @@ class Preparer:
     def _rewrite(self, sql: str, words: frozenset[str]) -> Prepared:
         statement = statements.read(sql)
         is_definition = statement.verb in ("CREATE", "ALTER")
-        if "regexp" in words:
-            self._functions.sample_regexp(sql)
         edits: list[Edit] = []
         for rewrite in self._rewrites:
             is_triggered = not words.isdisjoint(rewrite.triggers)

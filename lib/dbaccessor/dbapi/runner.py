@@ -9,9 +9,9 @@ from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from dbaccessor import errors
-from dbaccessor.dbapi import batching, conversion, exceptions, regexp, rewriting, time_zones
+from dbaccessor.dbapi import batching, conversion, exceptions, rewriting, time_zones
 from dbaccessor.dbapi.functions import Functions
-from dbaccessor.dbapi.preparation import Prepared, Preparer
+from dbaccessor.dbapi.preparation import Preparer
 from dbaccessor.dbapi.rewriting import NOTHING, Edit
 from dbaccessor.dbapi.rules import Many, Rules
 from dbaccessor.dbapi.transactions import LocalQueries
@@ -70,8 +70,6 @@ class Runner:
             statement = statement.with_types
         if self.functions.names and (callee := self.functions.check_python_call(statement)):
             result = self.functions.run(callee, statement, values)
-        elif self.functions.regexp.prefers_python_function and rewriting.called(sql, {regexp.REGEXP}):
-            result, edits = self._run_with_regexp(sql, (statement, edits), values)
         else:
             result = self._run_without_python(statement, values)
         rules.after_statement()
@@ -85,8 +83,6 @@ class Runner:
         statement, edits = self.preparer.check_and_rewrite(sql)
         if statement.kind is not Kind.WRITE:
             raise self._refuse_many(statement)
-        if self.functions.regexp.prefers_python_function and rewriting.called(sql, {regexp.REGEXP}):
-            regexp.warn_of_stand_in()
         plan = self._rules.plan_many()
         is_traced = self._rules.trace.callback is not None
         with caller.transaction() if plan is Many.TOGETHER else contextlib.nullcontext():
@@ -102,30 +98,6 @@ class Runner:
                 statement, values, None if self._transactions.is_open else self.local_read_session
             )
         return self._transactions.run(statement, values)
-
-    def _run_with_regexp(
-        self, sql: str, prepared: Prepared, values: tuple[Value, ...]
-    ) -> tuple[Result, Sequence[Edit]]:
-        """Use the program's `regexp` if possible, and otherwise the member's. Also return the edits of `sql`."""
-        statement, edits = prepared
-        if self.functions.tries_own_regexp(statement):
-            # Outside a transaction, nothing replays the query, so a local read needs no samples and no rewriting.
-            may_skip_samples = self.functions.unsampled_regexp is not None and not self._transactions.is_open
-            result = self.functions.run_with_own_regexp(statement, values, statement) if may_skip_samples else None
-            if result is not None:
-                return result, edits
-            try:
-                substitute, edits = self.preparer.check_and_rewrite(sql)
-            except exceptions.NotSupportedError:
-                return self.functions.run("regexp", statement, values), edits
-            if not self.functions.regexp.prefers_python_function:  # The samples have just shown a difference.
-                return self.functions.run("regexp", statement, values), edits
-            substitute = substitute.with_types if self._wants_types else substitute
-            if (result := self.functions.run_with_own_regexp(statement, values, substitute)) is not None:
-                return result, edits
-            statement = substitute
-        regexp.warn_of_stand_in()
-        return self._run_without_python(statement, values), edits
 
     def _refuse_many(self, statement: Statement) -> Exception:
         return errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import Final, Protocol, TypeVar, runtime_checkable
 
@@ -41,7 +40,6 @@ class Session(Protocol):
 
     @property
     def transaction(self) -> TransactionState: ...
-    def limit_wait(self, seconds: float) -> AbstractContextManager[None]: ...
     def begin(self) -> None: ...
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result: ...
     def commit(self) -> None: ...
@@ -56,13 +54,7 @@ class LocalQueries(Protocol):
 
     has_definitions: bool
 
-    def run_here(
-        self,
-        statement: Statement,
-        values: tuple[Value, ...],
-        definitions: Definitions,
-        substitute: Statement | None = None,
-    ) -> Result | str: ...
+    def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str: ...
     def close_results(self) -> None: ...
 
 
@@ -85,9 +77,9 @@ class _Record:
     has_inserted: bool = False
     has_temporary: bool = False
     """Whether it has created a temporary table, view or trigger."""
-    hidden_names: frozenset[str] = frozenset()
-    """The permanent tables and views that its temporary ones hide."""
-    committed_names: frozenset[str] = frozenset()
+    hidden_names: temporary_names.Names = frozenset()
+    """The permanent tables and views that its temporary ones hide, and its temporary triggers on permanent tables."""
+    committed_names: temporary_names.Names = frozenset()
     """What `hidden_names` was when sqlite3 would last have committed."""
 
 
@@ -122,7 +114,7 @@ class Transactions:
         """Return whether the last insert belongs to the open transaction, so that the leader knows its rowid."""
         return self.is_open and self._record.has_inserted
 
-    def read_counters(self) -> dict[str, int | None]:
+    def read_counters(self) -> dict[str, int | str | None]:
         return self.counters.read(self.query_without_snapshot)
 
     def begin(self, *, keeps_commit_error: bool = False) -> None:
@@ -228,15 +220,21 @@ class Transactions:
         """Run a statement in the open transaction, or on its own if there is none."""
         transaction = self._session.transaction
         statement = statement.with_rowid if statement.is_upsert else statement
+        self.check_temporary_names(statement)
         if statement.kind is Kind.WRITE:
             self._check_write(statement)
             self._record.commit_error = None  # The program has moved on.
         if statement.kind is Kind.SAVEPOINT and (self._record.savepoints or not transaction.is_open):
             return self._run_savepoint(statement)
-        if statement.kind is Kind.WRITE and not transaction.is_open and self.settings.unsent({}):
-            result = self._begin_with(statement, values, commits=True)
-        else:
-            result = self._send(statement, values)
+        try:
+            if statement.kind is Kind.WRITE and not transaction.is_open and self.settings.unsent({}):
+                result = self._begin_with(statement, values, commits=True)
+            else:
+                result = self._send(statement, values)
+        except errors.DbAccessorError:
+            if statement.counts_rows:
+                self.counters.note_failure(statement)
+            raise
         if statement.counts_rows and self.counters.note(statement, result):
             self._record.has_inserted = True
         return result
@@ -263,12 +261,15 @@ class Transactions:
         if self.is_open and self._record.sent_pragmas:
             self._send_pragmas()
 
+    def check_temporary_names(self, statement: Statement) -> None:
+        """Reject a statement that SQLite would run with a temporary object of an earlier transaction."""
+        self._temporary_names.check(statement, self._record.hidden_names if self.is_open else frozenset())
+
     def _check_write(self, statement: Statement) -> None:
         is_open = self._session.transaction.is_open
         self.check_writable()
         if statement.verb == "CREATE" and statement.temporary and not is_open:
             raise NotSupportedError(f"{temporary_names.LIFETIME}, and no transaction is open: execute BEGIN first")
-        self._temporary_names.check(statement, self._record.hidden_names if is_open else frozenset())
         if statement.verb == "DROP" and self._session.foreign_keys:
             self._protect_children(statements.dropped_table(statement.sql))
 
@@ -297,7 +298,7 @@ class Transactions:
             self._temporary_names.note_drop(statement)
         if self.is_open and record.has_temporary:
             hidden = self.wait_for(self._session.run, statements.read(temporary_names.HIDDEN_QUERY), ())
-            record.hidden_names = frozenset(name.upper() for (name,) in hidden.returned)
+            record.hidden_names = frozenset((kind, name.upper()) for kind, name in hidden.returned)
 
     def _begin_with(self, statement: Statement, values: tuple[Value, ...], *, commits: bool = False) -> Result:
         """Begin a transaction, and run its first statement. After any exception, no transaction is open."""

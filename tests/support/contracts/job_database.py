@@ -83,6 +83,12 @@ async def awaiting(run):
     assert (await db.execute("INSERT INTO parent (value) VALUES (0)")).last_insert_id == 1
     await asyncio.gather(*(increment(n % 4 == 0) for n in range(12)), return_exceptions=True)
     assert (await db.one("SELECT value FROM parent"))["value"] == 9
+    async with db.transaction() as tx:
+        await tx.execute("INSERT INTO parent (value) VALUES (0)")
+        assert await tx.scalar("SELECT last_insert_rowid()") == 2
+        await tx.execute("DELETE FROM parent WHERE id = 2")
+    (outcome,) = await asyncio.gather(db.scalar("SELECT last_insert_rowid()"), return_exceptions=True)
+    assert isinstance(outcome, dbapi.NotSupportedError)
 
 
 @job(cron="@yearly", schema=SCHEMA)

@@ -20,7 +20,7 @@ from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.aio.schema import quoted
 from dbaccessor.member.worker import Worker
-from dbaccessor.sql import display, statements, time_zone
+from dbaccessor.sql import counters, display, statements, time_zone
 from dbaccessor.status import Status
 from dbaccessor.support import decoding
 
@@ -176,8 +176,8 @@ def _refuse_unlisted(names: Sequence[str], listed_names: Sequence[str]) -> None:
 
 async def _counters(transaction: Transaction) -> tuple[int, int]:
     """Return two SQLite counters: the rows changed by this connection, and the schema version."""
-    result = await transaction.query("SELECT total_changes(), (SELECT schema_version FROM pragma_schema_version)")
-    changes, version = result.one()
+    changes = (await transaction.query(counters.READ_POOLED_TOTAL)).scalar()
+    version = (await transaction.query("SELECT schema_version FROM pragma_schema_version")).scalar()
     return changes, version
 
 

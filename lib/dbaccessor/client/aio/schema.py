@@ -21,7 +21,7 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.client.aio.transaction import Transaction, check_references
-from dbaccessor.sql import internal_tables, statements, tokens
+from dbaccessor.sql import counters, internal_tables, statements, tokens
 from dbaccessor.sql.tokens import quoted as quoted
 from dbaccessor.support.text import reader
 
@@ -193,9 +193,10 @@ async def _run_statement(tx: Transaction, statement: str) -> None:
     if table is None:
         await tx.execute(statement)
         return
-    expected_changes = (await tx.query(f"SELECT total_changes() + count(*) FROM {quoted(table)}")).scalar()
+    row_count = (await tx.query(f"SELECT count(*) FROM {quoted(table)}")).scalar()
+    expected_changes = (await tx.query(counters.READ_POOLED_TOTAL)).scalar() + row_count
     await tx.execute(statement)
-    if (count := (await tx.query("SELECT total_changes()")).scalar() - expected_changes) > 0:
+    if (count := (await tx.query(counters.READ_POOLED_TOTAL)).scalar() - expected_changes) > 0:
         raise errors.Refused(
             f"dropping {table} would delete or change {count} rows in tables that reference it: run the transaction"
             " with foreign_keys=False"

@@ -89,9 +89,8 @@ class Transaction:
         *,
         read_only: bool = False,
         foreign_keys: bool = True,
-        counters: Counters | None = None,
     ) -> None:
-        self._counters = counters or Counters()
+        self._counters = Counters()
         self._work = work
         self._leader_check = route.leader_check
         self._deadline = route.deadline
@@ -223,6 +222,7 @@ class Transaction:
             raise errors.Refused(f"{statement.verb} is not allowed inside a transaction; leave the block to end it")
         if statement.verb == "VACUUM":
             raise errors.Refused(statements.NO_VACUUM)
+        self._counters.check(statement)
         return statement
 
     @contextlib.asynccontextmanager

@@ -38,14 +38,11 @@ _MAX_UNSENT_SECONDS: Final = leader_requests.MAX_WRITES * overlay.MAX_CPU_SECOND
 
 
 class QueryWithDefinitions(Call):
-    """A query that uses the program's own functions, aggregates or collations. The leader may run `substitute`."""
+    """A query that uses the program's own functions, aggregates or collations."""
 
-    def __init__(
-        self, statement: Statement, values: tuple[Value, ...], definitions: Definitions, substitute: Statement | None
-    ) -> None:
+    def __init__(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> None:
         super().__init__(statement, values)
         self.definitions = definitions
-        self.substitute = None if substitute is None else Call(substitute, values)
 
 
 class _Lock(NamedTuple):
@@ -281,11 +278,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
 
     async def _run(self, connection: SyncConnection, call: Call) -> Outcome:
         if isinstance(call, QueryWithDefinitions):
-            self._has_used_definitions |= call.substitute is None
+            self._has_used_definitions = True
             await self._check_leader(connection)
-            if call.substitute is None or (self.is_on_replica and connection.usable):
-                return self._run_with_definitions(connection, call)
-            call = call.substitute
+            return self._run_with_definitions(connection, call)
         await self._check_leader(connection)
         await self._make_room_for(connection, call)
         if (outcome := self._run_on_replica(connection, call)) is not None:

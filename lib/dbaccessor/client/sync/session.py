@@ -8,10 +8,8 @@ then.
 
 from __future__ import annotations
 
-import contextlib
-import dataclasses
 import time
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, TypeVar, TypeVarTuple
 
 from dbaccessor import errors
@@ -59,16 +57,6 @@ class Session:
         self._limits = limits
         self._route = SessionRoute(client, database, limits)
         self._snapshot: Snapshot | None = None
-
-    @contextlib.contextmanager
-    def limit_wait(self, seconds: float) -> Iterator[None]:
-        """Lower `wait_seconds` for the queries in this block, which must be outside a transaction."""
-        limits = self._limits
-        self._limits = self._route.limits = dataclasses.replace(limits, wait_seconds=min(seconds, limits.wait_seconds))
-        try:
-            yield
-        finally:
-            self._limits = self._route.limits = limits
 
     def begin(self) -> None:
         if self.transaction.is_open:

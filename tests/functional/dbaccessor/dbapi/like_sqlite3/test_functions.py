@@ -7,13 +7,15 @@ import textwrap
 import time
 
 import pytest
+from django.db.backends.sqlite3 import _functions as django_functions
 
 from dbaccessor import dbapi
+from dbaccessor.dbapi import built_ins
 
 
-def test_a_regexp_that_is_false_for_null_keeps_its_results(same):
+def test_the_regexp_of_peewee_4_is_false_for_null(same, peewee):
     def story(db):
-        db.create_function("regexp", 2, lambda pattern, text: text is not None and bool(re.search(pattern, text)))
+        db.create_function("regexp", 2, peewee["regexp"])
         db.execute("CREATE TABLE t (a)")
         db.execute("INSERT INTO t VALUES ('x'), ('y'), (NULL)")
         cursor = db.execute("SELECT a REGEXP 'x', NOT a REGEXP ? || '$' = 1, regexp('x', a) + 1 FROM t", ["x"])
@@ -22,69 +24,6 @@ def test_a_regexp_that_is_false_for_null_keeps_its_results(same):
         yield db.execute("DELETE FROM t WHERE a NOT REGEXP 'x' AND 1").rowcount
 
     same(story)
-
-
-def test_a_regexp_that_takes_only_text_finds_no_number(same):
-    def story(db):
-        db.create_function("regexp", 2, lambda pattern, text: isinstance(text, str) and bool(re.search(pattern, text)))
-        db.execute("CREATE TABLE t (v)")
-        db.execute("INSERT INTO t VALUES ('1'), (1), (1.5), (x'31'), (NULL)")
-        columns = (
-            "v REGEXP '1', t.v NOT REGEXP '1', regexp('1', v), abs((v)) REGEXP '1', (v || '') REGEXP '1',"
-            " ? REGEXP (v || '')"
-        )
-        cursor = db.execute(f"SELECT {columns} FROM t", [1])
-        yield cursor.fetchall()
-        yield cursor.description
-        yield db.execute("DELETE FROM t WHERE (v) REGEXP ?", ["1"]).rowcount
-
-    same(story)
-
-
-@pytest.mark.parametrize("condition", ["? REGEXP '^b'", "NOT (?) NOT REGEXP '^b'", "regexp('^b', max(?, 'a'))"])
-def test_a_blob_fails_unless_the_regexp_reads_it_as_text(db, condition):
-    db.create_function("regexp", 2, lambda pattern, text: text is not None and bool(re.search(pattern, text)))
-    cursor = db.execute(f"SELECT {condition}, ?", ["bc", 7])
-    assert (cursor.fetchall(), cursor.description[0][0]) == ([(1, 7)], condition)
-    with pytest.raises(dbapi.OperationalError, match="blob"):
-        db.execute(f"SELECT {condition}", [b"xyz"])
-
-    db.create_function("regexp", 2, lambda pattern, text: None if text is None else bool(re.search(pattern, str(text))))
-    assert db.execute(f"SELECT {condition}", [b"xyz"]).scalar() == 1
-
-
-def test_a_plain_regexp_takes_any_operand(same):
-    def story(db):
-        db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
-        db.execute("CREATE TABLE t (a CHECK (a REGEXP '.'))")
-        db.execute("INSERT INTO t VALUES ('x'), ('y')")
-        for operand in (
-            "a || 'x'",
-            "max(a)",
-            "lag(a, 1, 'x') OVER ()",
-            "CASE WHEN 1 THEN a END",
-            "CAST(a AS TEXT)",
-            "(SELECT max(a) FROM t)",
-            "a COLLATE NOCASE",
-            "main.t.a",
-        ):
-            cursor = db.execute(f"SELECT {operand} REGEXP '^x' FROM t")
-            yield cursor.fetchall(), cursor.description
-
-    same(story)
-
-
-def test_a_blob_as_the_pattern_is_an_error(db):
-    def lenient(pattern, text):
-        try:
-            return bool(re.search(pattern, text))
-        except TypeError:
-            return False
-
-    db.create_function("regexp", 2, lenient)
-
-    with pytest.raises(dbapi.OperationalError):
-        db.execute("SELECT ? REGEXP ?", [b"ab", b"^a"])
 
 
 @pytest.mark.parametrize(
@@ -99,58 +38,6 @@ def test_a_keyword_or_an_operator_that_calls_a_function_in_python_is_refused(db,
     db.execute(f"INSERT INTO t (name) VALUES ({other})")
 
 
-def test_regexp_with_different_results_cannot_replace_the_one_in_the_schema(db):
-    db.execute("CREATE TABLE phone (number CHECK (number REGEXP '^[0-9]+$'))")
-    db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
-
-    with pytest.raises(dbapi.NotSupportedError, match="phone would keep using"):
-        db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text.replace("-", ""))))
-
-
-def test_regexp_that_is_false_for_null_can_be_defined_despite_a_check_constraint(db):
-    db.execute("CREATE TABLE phone (number CHECK (number REGEXP '^[0-9]+$'))")
-
-    db.create_function("regexp", 2, lambda pattern, text: text is not None and bool(re.search(pattern, text)))
-
-    assert db.execute("INSERT INTO phone VALUES ('12')").rowcount == 1
-    with pytest.raises(dbapi.IntegrityError):
-        db.execute("INSERT INTO phone VALUES ('none')")
-
-
-def test_a_regexp_that_differs_only_for_numbers_fails_only_for_them(db):
-    db.create_function("regexp", 2, lambda p, t: None if t is None else isinstance(t, str) and bool(re.search(p, t)))
-
-    assert db.execute("SELECT ? REGEXP '1'", ["1"]).scalar() == 1
-    with pytest.raises(dbapi.OperationalError, match="integer"):
-        db.execute("SELECT ? REGEXP '1'", [1])
-
-
-def test_a_regexp_that_reads_null_as_text_is_not_replaced(db):
-    db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text or "")))
-
-    with pytest.raises(dbapi.NotSupportedError, match="regexp is defined in Python"):
-        db.execute("SELECT NULL REGEXP '^$'")
-
-
-@pytest.mark.parametrize(
-    "regexp",
-    [
-        lambda pattern, text: bool(text and re.search(pattern, text)),
-        lambda pattern, text: bool(pattern and re.search(pattern, text)),
-        lambda pattern, text: bool(re.search(pattern, text.lower())),
-        lambda pattern, text: bool(re.search(pattern, text.strip())),
-        lambda pattern, text: bool(re.search(pattern, text, re.ASCII)),
-        lambda pattern, text: bool(re.search(pattern, text, re.VERBOSE)),
-        lambda pattern, text: bool(re.search(pattern, text.replace("-", ""))),
-    ],
-)
-def test_a_regexp_that_only_resembles_search_is_not_replaced(db, regexp):
-    db.create_function("regexp", 2, regexp)
-
-    with pytest.raises(dbapi.NotSupportedError, match="regexp is defined in Python"):
-        db.execute("SELECT 'A' REGEXP 'a'")
-
-
 @pytest.fixture
 def peewee():
     """Functions with the same names and results as peewee's."""
@@ -162,10 +49,12 @@ def peewee():
             return getattr(parse(text), unit) if text else None
         def _sqlite_date_trunc(unit, text):
             return f"{parse(text):%Y-%m}-01 00:00:00" if text else None
+        def _sqlite_regexp(pattern, text):
+            return text is not None and bool(re.search(pattern, text))
     """
-    names = {"__name__": "peewee", "datetime": datetime}
+    names = {"__name__": "peewee", "datetime": datetime, "re": re}
     exec(textwrap.dedent(source), names)
-    return {"date_part": names["_sqlite_date_part"], "date_trunc": names["_sqlite_date_trunc"]}
+    return {name: names[f"_sqlite_{name}"] for name in ("date_part", "date_trunc", "regexp")}
 
 
 def test_the_date_functions_of_peewee_work_in_a_transaction(same, peewee):
@@ -207,18 +96,40 @@ def test_a_collation_that_a_column_has_cannot_be_replaced(connect):
     db = connect()
     db.execute("CREATE TABLE person (name COLLATE NOCASE)")
 
-    with pytest.raises(dbapi.NotSupportedError, match="person would keep using SQLite's built-in nocase"):
+    with pytest.raises(dbapi.NotSupportedError, match="person would keep using the built-in nocase"):
         db.create_collation("nocase", lambda a, b: 0)
     with pytest.raises(dbapi.NotSupportedError, match="BINARY"):
         db.create_collation("binary", lambda a, b: 0)
 
 
-def test_like_sqlite3_cannot_replace_a_function_that_the_schema_calls(connect):
-    db = connect(like_sqlite3=True)
-    db.execute("CREATE TABLE person (name, folded AS (lower(name)))")
+@pytest.mark.parametrize("like_sqlite3", [False, True])
+def test_a_function_that_the_schema_calls_cannot_be_replaced(connect, like_sqlite3):
+    db = connect(like_sqlite3=like_sqlite3)
+    db.executescript(
+        "CREATE TABLE log (name CHECK (name REGEXP '.'), code AS (md5(name)));"
+        "CREATE UNIQUE INDEX folded ON log (lower(name)); CREATE VIEW names AS SELECT string_agg(name, ',') FROM log"
+    )
 
-    with pytest.raises(dbapi.NotSupportedError, match="person would keep using SQLite's built-in lower"):
-        db.create_function("lower", 1, str.casefold)
+    for method, name, count, dependent in (
+        (db.create_function, "lower", 1, "folded"),
+        (db.create_function, "regexp", 2, "log"),
+        (db.create_function, "MD5", 1, "log"),
+        (db.create_aggregate, "string_agg", 2, "names"),
+        (db.create_window_function, "string_agg", 2, "names"),
+    ):
+        with pytest.raises(dbapi.NotSupportedError, match=f"{dependent} would keep using the built-in {name}"):
+            method(name, count, lambda *_: 0)
+    db.create_function("log", 1, abs)
+    django_functions.register(db)
+    assert db.execute("INSERT INTO log VALUES ('a')").rowcount == 1
+    db.executescript("DROP VIEW names")
+
+
+def test_each_function_of_the_leader_is_known_as_built_in(db):
+    names = {name for (name,) in db.execute("SELECT name FROM pragma_function_list")}
+
+    assert {"lower", "regexp"} <= names
+    assert {name for name in names if not built_ins.is_overridden_by(name, abs)} == set()
 
 
 @pytest.fixture

@@ -59,7 +59,6 @@ def test_timeout_and_busy_timeout_are_the_wait_for_the_write_lock(db, connect):
 def test_function_in_python_is_reported_once_when_it_is_defined(db, connect, caplog):
     for connection in (db, connect()):
         connection.create_function("seldom_used", 1, abs)
-        connection.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
 
     (warning,) = (record.getMessage() for record in caplog.records if record.name.endswith(".functions"))
     assert re.match("seldom_used is defined in Python.* will raise NotSupportedError", warning)
@@ -80,7 +79,7 @@ def test_unsupported_features_explain_why(db, connect):
     with ThreadPoolExecutor(1) as thread, pytest.raises(dbapi.ProgrammingError, match="same thread"):
         thread.submit(connect(check_same_thread=True).cursor).result()
 
-    db.create_function("regexp", 2, lambda pattern, text: bool(re.search(pattern, text)))
+    db.create_function("regexp", 2, None)
     assert db.execute("SELECT 'ab' REGEXP 'b' AS lower").scalar() == 1
 
 
