@@ -60,8 +60,8 @@ def main(folder: str) -> None:
         point for distribution in metadata.distributions(path=[folder]) for point in distribution.entry_points
     ]
     plugin_entry_points = [point for point in all_entry_points if point.group in loader.GROUPS]
-    refusals = loader.Plugins("", plugin_entry_points).refusals()
-    os.write(result_fd, "\0".join(refusals).replace("is not used", "cannot be imported").encode(errors="replace"))
+    refusals = loader.Plugins("", plugin_entry_points).refusals(verdict="cannot be imported")
+    os.write(result_fd, "\0".join(refusals).encode(errors="replace"))
     # An ordinary exit would wait for the threads that a package may have started.
     if refusals:
         os._exit(1)

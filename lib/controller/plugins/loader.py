@@ -79,13 +79,13 @@ class Plugins:
             waiting = remaining
         return merged
 
-    def refusals(self, packages: Collection[str] | None = None) -> list[str]:
+    def refusals(self, packages: Collection[str] | None = None, *, verdict: str = "is not used") -> list[str]:
         """Return why plugins are not used.
 
         With `packages`, cover only their plugins and any they may have displaced.
         """
         return [
-            f"plugin {plugin.name} is not used: {plugin.why}"
+            f"plugin {plugin.name} {verdict}: {plugin.why}"
             for plugin in self._plugins
             if plugin.why
             and (packages is None or plugin.isolation.package in packages or (packages and plugin.is_in_conflict))

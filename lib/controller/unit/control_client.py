@@ -51,10 +51,6 @@ class _Outcome(msgspec.Struct, frozen=True):
 class AfterDoubt(InDoubt):
     """controllerd rejected a retry after an attempt with an unknown outcome. That attempt may have succeeded."""
 
-    def __init__(self, doubt: str, reason: str) -> None:
-        super().__init__(f"{doubt}; on retry: {reason}")
-        self.reason = reason
-
 
 def ask(
     state_dir: Path,
@@ -117,7 +113,9 @@ def post(
             # Retry after 409 (outcome unknown). On a retry, 503 (not done) is not final either, because an earlier
             # attempt may still have succeeded.
             if status != 409 and not (first_error and status == 503):
-                raise AfterDoubt(first_error, refused(response).reason) if first_error else refusal(status, response)
+                if first_error:
+                    raise AfterDoubt(f"{first_error}; on retry: {refused(response).reason}")
+                raise refusal(status, response)
             latest_error = refused(response).reason
             if first_error and refused(response).error == "NoQuorum":
                 raise InDoubt(latest_error)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import time
 from pathlib import Path
@@ -88,14 +89,11 @@ def _request_destruction(state_dir: Path, name_or_uuid: str) -> Model:
         raise Failure(no_such(name_or_uuid))
     try:
         return control_client.post(state_dir, "/models/destroy", {"model": model.uuid}, Model)
-    except control_client.AfterDoubt as failure:
-        if failure.reason != no_such(model.uuid):
-            raise
-        return _as_dead(model)  # The first request deleted the model, and only the retry was refused.
-    except Failure as failure:
-        if str(failure) != no_such(model.uuid):
-            raise
-        raise Failure(no_such(name_or_uuid)) from failure
+    except control_client.AfterDoubt:
+        with contextlib.suppress(Failure):
+            if all(other.uuid != model.uuid for other in _fetch_models(state_dir)):
+                return _as_dead(model)  # The first request deleted the model, and only the retry was refused.
+        raise
 
 
 def _as_dead(model: Model) -> Model:

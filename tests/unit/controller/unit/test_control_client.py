@@ -150,7 +150,7 @@ def models(asked: Request) -> bytes | None:
 def test_destroy_model_succeeds_if_the_retry_finds_no_model(
     state_dir: Path, first: bytes, words: tuple[str, ...], now: str
 ):
-    answers = iter([answer({"models": [STAGING]}), first, NO_MODEL, answer({"models": []})])
+    answers = iter([answer({"models": [STAGING]}), first, NO_MODEL, *[answer({"models": []})] * 2])
 
     with raw_socket(state_dir / unix_http.CONTROL, lambda _: next(answers)) as asked:
         done = hactl(state_dir, "destroy-model", "--yes", *words, "staging")
@@ -164,7 +164,7 @@ def test_destroy_model_fails_for_a_missing_model(state_dir: Path):
         done = [hactl(state_dir, "destroy-model", "--yes", name) for name in ("staging", "unknown")]
 
     assert [(d.exit_code, d.stderr) for d in done] == [
-        (1, "hactl: there is no model staging\n"),
+        (1, "hactl: there is no model u-1\n"),
         (1, "hactl: there is no model unknown\n"),
     ]
     assert len([a for a in asked if a.target == "/models/destroy"]) == 1
