@@ -26,6 +26,7 @@ from actions import application_databases, backups, jobs, users, workers
 from actions.cluster import UnitActions
 from applications import client_relation
 from backup import s3_relation
+from dbaccessor.state import free_space
 from dbaccessor.support.sanitize import PlainFormatter
 from jobs import settings_file
 from monitoring import endpoint, relations
@@ -214,7 +215,7 @@ def main() -> None:
     except sqlite3.OperationalError as error:
         if error.sqlite_errorcode != sqlite3.SQLITE_FULL or not event.startswith("hooks/") or event in _LAST_HOOKS:
             raise
-        hookcmds.status_set("blocked", unit_status.full_disk(Path.cwd()))
+        hookcmds.status_set("blocked", unit_status.of(free_space.full(Path.cwd())).message)
 
 
 if __name__ == "__main__":  # pragma: no cover

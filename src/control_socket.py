@@ -41,11 +41,6 @@ class Status(dbaccessor.status.Status, frozen=True, rename="kebab", kw_only=True
     raw: str = ""
 
     @property
-    def serves(self) -> bool:
-        """Whether this node is a member of a cluster that has a leader."""
-        return self.state == "serving" and self.cluster is not None and self.cluster.leader is not None
-
-    @property
     def is_ready(self) -> bool:
         """Whether the node is serving and the workers have opened their databases."""
         return self.serves and self.workers.ready
@@ -122,7 +117,9 @@ def report_displayed_status(
     digest = clients.digest if clients.is_complete else ""  # An empty digest is always outdated.
     status_lines: dict[str, Line | str] = {} if digest is None else {"clients": digest}
     if headline is not None:
-        status_lines |= {"controller": headline.controller} | ({"cluster": headline.cluster} if include_cluster else {})
+        status_lines["controller"] = headline.controller.as_shown
+        if include_cluster:
+            status_lines["cluster"] = headline.cluster.as_shown
     with contextlib.suppress(unix_http.NoSocket, unix_http.SocketTimeout):
         message = msgspec.json.encode(status_lines)
         unix_http.request(state_dir / unix_http.CONTROL, "POST", "/shown", message, timeout_seconds=_MESSAGE_SECONDS)

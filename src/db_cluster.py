@@ -35,6 +35,8 @@ import msgspec
 
 from controller.api import scopes
 from dbaccessor import conf
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.state.identity import DbState
 from options import LEASE_DEFAULT, Ports
 from tls.certificates import PublishedCertificates
@@ -274,13 +276,12 @@ class AppBag:
             extra=dict(extra),
         )
 
-    def missing_address(self, address: str) -> str:
-        """Return a status message that explains why the leader has not published this unit's address."""
+    def missing_address(self, address: str) -> Problem:
+        """Return why the leader has not published this unit's address."""
         owner = next((i for i, published in self.addresses.items() if published == address), "")
         if not owner:
-            return "waiting for the leader to publish this unit's address"
-        name = self.units.get(owner) or f"controller {owner}"
-        return f"{address} is already used by {name}: give this machine its own address"
+            return Code.ADDRESS_NOT_PUBLISHED()
+        return Code.ADDRESS_TAKEN(ip=address, name=self.units.get(owner) or f"controller {owner}")
 
     def digest(self) -> str:
         return digest(self.conf("-", network_latency_ms=10, extra={}))

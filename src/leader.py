@@ -14,6 +14,7 @@ import db_cluster
 import paths
 import topology
 import workload
+from dbaccessor.problems.catalogue import Code
 from hook_facts import Facts
 from hook_status import HookStatus
 from tls import api_links, certificates
@@ -82,11 +83,11 @@ def _update_certificates(
         pki, problems = certificate_secret.Vault(model).issue(pki, requests, app.departed, now)
     except certificate_secret.Refused as error:
         logger.warning("leader: %s", error)
-        status.add(ops.BlockedStatus(str(error)))
+        status.add(Code.SIGNING_REFUSED(detail=error))
         return pki
     for problem in problems:
         logger.warning("leader: %s", problem)
-        status.add(ops.WaitingStatus(problem))
+        status.add(Code.SIGNING_DELAYED(detail=problem))
     return pki
 
 

@@ -13,12 +13,13 @@ import control_socket
 import db_cluster
 import leader
 import paths
-import unit_status
 import workload
 from controller.unit import hold
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.status import Cluster
+from dbaccessor.support import natural_order
 from hook_facts import Facts
-from hook_status import HookStatus, Severity
+from hook_status import HookStatus
 from removal import early_join
 from tls import certificate_files
 
@@ -36,11 +37,11 @@ class Published:
 def share_address(charm: ops.CharmBase, facts: Facts, address: str, status: HookStatus) -> Published:
     """Write this unit's databag and install its certificates. The leader unit also writes the application databag."""
     if facts.relation is None:
-        status.add(ops.WaitingStatus("waiting for the db-cluster peer relation"))
+        status.add(Code.NO_PEER_RELATION())
         return Published()
     if awaited_units := _find_awaited_units(facts, address):
         # Juju shows the first of several waiting statuses, and this one is the cause of those that follow.
-        status.add(unit_status.awaiting_units(awaited_units))
+        status.add(Code.UNITS_STARTING(names=", ".join(natural_order.sort(awaited_units))))
     own_bag = _build_own_bag(facts, address)
     with status.report_disk_errors():
         own_bag = dataclasses.replace(own_bag, certificate_request=certificate_files.request(paths.STATE_DIR))
@@ -103,8 +104,7 @@ def _install_certificates(
     if not certificate_files.has_certificate(paths.STATE_DIR):
         pki = early_join.with_own_certificate(model, facts, request, now)
     installed = certificate_files.install(paths.STATE_DIR, pki, facts.controller_id, now)
-    if installed.waiting:
-        status.add(ops.WaitingStatus(installed.waiting))
+    status.add(installed.problem)
     return installed
 
 
@@ -116,25 +116,24 @@ def _resolve_app_bag(
     The leader unit updates and publishes the databag first. Other units use the published one.
     """
     if facts.problem:
-        status.add(ops.BlockedStatus(facts.problem))
+        status.add(Code.INVALID_DATABAG(detail=facts.problem))
         return None
     if not facts.app.generation and facts.options.ports is None:
         return None  # The ports can't be changed later, so wait for valid ones. The status names the option.
     app = leader.publish(charm, facts, own_bag, status) if charm.unit.is_leader() else facts.app
     if app is None:
-        status.add(ops.WaitingStatus("waiting for the next hook to confirm which controller bootstraps the cluster"))
+        status.add(Code.BOOTSTRAP_UNCONFIRMED())
         return None
     if not app.generation:
-        reason = status.incomplete_view_reason or "the leader has not published the controllers yet"
-        status.add(ops.WaitingStatus(f"waiting: {reason}"))
+        reason = status.incomplete_view_reason
+        status.add(Code.NOT_PUBLISHED(detail=reason, is_due=not reason))
         return None
     if facts.controller_id in app.departed:
-        message = f"controller {facts.controller_id} has departed permanently: remove this unit and add a new one"
-        status.add(ops.BlockedStatus(message), Severity.STOPS_WRITES)
+        status.add(Code.DEPARTED(id=facts.controller_id))
     elif own_bag.address and not (
         facts.controller_id in app.addresses or early_join.provisional_address(facts, app, own_bag.address)
     ):
-        status.add(ops.WaitingStatus(app.missing_address(own_bag.address)))
+        status.add(app.missing_address(own_bag.address))
     return app
 
 

@@ -27,8 +27,10 @@ from applications import client_relation, databases
 from backup import hook_work, last_backup, s3_relation, schedule
 from control_socket import ClientUpdate
 from controller.unit import hold
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from hook_facts import Facts
-from hook_status import HookStatus, Severity
+from hook_status import HookStatus
 from jobs import settings_file
 from monitoring import endpoint, relations
 from refresh import rolling_restart
@@ -48,7 +50,8 @@ class Reconciler:
         self._has_seen_node = False
         self._is_start_postponed = False
         self._staying_units = frozenset[str]()
-        self._backup_note: str | None = None
+        self._space_note: Problem | None = None
+        self._backup_notes: list[Problem | None] = []
         self._api_note: str | None = None
         self.status = HookStatus()
         self.s3_library = s3_relation.requirer(charm)
@@ -64,14 +67,14 @@ class Reconciler:
             self._keep_voting_until_removed(facts)
             return
         facts = self._adopt_storage(event, facts)
-        if storage_status := storage.missing_volume_status(self._charm.model):
-            self.status.add(storage_status)
+        if storage_problem := storage.missing_volume_problem(self._charm.model):
+            self.status.add(storage_problem)
             return
         facts = self._take_over_old_data(facts)
         try:
             restart_due = self._install_controllerd(facts)
         except old_release.StillRunning as error:
-            self.status.add(ops.BlockedStatus(str(error)))
+            self.status.add(error.problem)
             return
         self._apply_options(facts)
 
@@ -80,7 +83,7 @@ class Reconciler:
         published = publish.share_address(self._charm, facts, address, self.status)
         has_new_conf = rendering.render_controller_conf(self._charm, facts, address, published, self.status)
         if (lost_on := (published.app or facts.app).data_lost_on) and not facts.node_identity.adopted:
-            self.status.add_data_loss(unit_status.DataLoss(lost_on, self._charm.app.name))
+            self.status.add_data_loss(lost_on, self._charm.app.name)
 
         is_starting = self._run_controllerd(event, facts, restart_due=restart_due, resume=resume)
         self._observe_node(facts, wait=(is_starting or has_new_conf) and published.has_certificate)
@@ -94,18 +97,18 @@ class Reconciler:
         """
         lost_backups = None
         if paths.UNIT_FILE.exists():
-            self._unit.status = handover.LEAVING  # Set it now, because leaving can take a minute.
+            self._unit.status = unit_status.of(Code.LEAVING())  # Set it now, because leaving can take a minute.
             handover.leave(self._charm, relation, self._start_leaving_member_and_wait)
             workload.stop()
             lost_backups = handover.hand_over_backups(self._charm, relation)
-        self.status.replace(ops.MaintenanceStatus(lost_backups or "controllerd stopped"))
+        self.status.replace(lost_backups or Code.DAEMON_STOPPED())
 
     def remove(self) -> None:
         schedule.remove()
         s3_relation.forget()
         outcome = workload.remove()
         logger.info("service removed; %s", outcome)
-        self.status.replace(ops.MaintenanceStatus(outcome))
+        self.status.replace(Code.SERVICE_REMOVED(detail=outcome))
 
     def on_storage_detaching(self, event: ops.StorageDetachingEvent) -> None:
         """Handle storage-detaching by closing all files on the volume, which Juju detaches after this hook.
@@ -120,7 +123,7 @@ class Reconciler:
             self.remove()
         else:
             workload.stop()
-            self.status.add(storage.DETACHED)
+            self.status.add(Code.STORAGE_DETACHED())
 
     def on_peer_relation_broken(self, event: ops.RelationBrokenEvent) -> None:
         """Handle relation-broken on the peer relation. If the unit is being removed, leave the cluster now.
@@ -140,14 +143,15 @@ class Reconciler:
         if not self._has_seen_node:
             return None
         if hold.is_held(paths.STATE_DIR):
-            return unit_status.stopped_by_operator(self._unit.name)
-        notes = (self.status.incomplete_view_reason, self.status.space_note)
-        status = unit_status.application_status(self._node, *notes, units=self._staying_units)
-        return self.status.with_data_loss(unit_status.one_line(status))
+            return unit_status.of(Code.DAEMON_HELD(unit=self._unit.name))
+        reason = self.status.incomplete_view_reason
+        notes = (Code.INCOMPLETE_VIEW(detail=reason) if reason else None, self._space_note)
+        cluster = unit_status.from_cluster(self._node, self._staying_units)
+        return self.status.with_data_loss(unit_status.of(*cluster, *notes))
 
     def _keep_voting_until_removed(self, facts: Facts) -> None:
         logger.info("this unit is leaving: not publishing or rendering anything")
-        self.status.add(handover.LEAVING)
+        self.status.add(Code.LEAVING())
         self._start_leaving_member(facts.node_identity)
         control_socket.announce_departure(paths.STATE_DIR)
 
@@ -174,7 +178,7 @@ class Reconciler:
     def _apply_options(self, facts: Facts) -> None:
         """Set up backups, jobs, LXD, ports and monitoring. Block the unit if an option is invalid."""
         with self.status.report_disk_errors():
-            self._backup_note = hook_work.sync(self._charm, self.s3_library, facts.options)
+            self._backup_notes = hook_work.sync(self._charm, self.s3_library, facts.options)
         problems = facts.options.find_problems(facts.ports)
         with self.status.report_disk_errors():
             problems += tuple(settings_file.sync(self._charm.model))
@@ -182,7 +186,7 @@ class Reconciler:
         self._open_ports(facts)
         relations.publish(self._charm, facts.metrics)
         if problems:
-            self.status.add(ops.BlockedStatus("; ".join(problems)))
+            self.status.add(Code.INVALID_OPTION(detail="; ".join(problems)))
 
     def _open_ports(self, facts: Facts) -> None:
         """Open the unit's ports. Dqlite's port is opened only if an application in another model has a database.
@@ -197,24 +201,14 @@ class Reconciler:
 
     def _choose_bind_address(self, facts: Facts) -> str:
         """Return the address to publish, and report binding and management space problems in the status."""
-        match facts.network.choice:
-            case bind_address.Ambiguous() | bind_address.NoneLocal() as choice:
-                self.status.add(ops.BlockedStatus(choice.reason(self._charm.app.name)), Severity.STOPS_WRITES)
-            case bind_address.Missing() as choice:
-                self.status.add(ops.WaitingStatus(choice.reason))
-            case None:
-                self.status.add(ops.WaitingStatus(facts.network.failure))
-            case bind_address.Unique():
-                pass
-        self._add_management_space_status(facts)
-        return bind_address.address_to_publish(facts.network.choice, facts.own.address)
-
-    def _add_management_space_status(self, facts: Facts) -> None:
-        self.status.space_note = facts.management.note
-        if facts.management.blocked:
-            self.status.add(ops.BlockedStatus(facts.management.blocked))
-        if facts.management.waiting:
-            self.status.add(ops.WaitingStatus(facts.management.waiting))
+        choice = facts.network.choice
+        if choice is None:
+            self.status.add(Code.NETWORK_UNKNOWN(detail=facts.network.failure))
+        elif not isinstance(choice, bind_address.Unique):
+            self.status.add(choice.problem(self._charm.app.name))
+        self.status.add(facts.management.problem)
+        self._space_note = facts.management.note
+        return bind_address.address_to_publish(choice, facts.own.address)
 
     def _run_controllerd(self, event: ops.EventBase, facts: Facts, *, restart_due: bool, resume: bool) -> bool:
         """Start or restart controllerd if that is due. Return whether its node is starting as a result."""
@@ -268,22 +262,22 @@ class Reconciler:
             self._unit.set_workload_version(dbaccessor.__version__)
         if hold.is_held(paths.STATE_DIR):
             # Show only this status. All others can wait until the operator starts controllerd again.
-            self.status.replace(unit_status.stopped_by_operator(self._unit.name))
+            self.status.replace(Code.DAEMON_HELD(unit=self._unit.name))
 
     def _add_node_status(self, facts: Facts) -> None:
-        if storage.is_used() and (old_data_status := old_data.status(facts, self._node)):
-            self.status.add(old_data_status, Severity.LOST_DATA)
-        notes = (
-            self._backup_note,
-            self._api_note,
+        if storage.is_used():
+            self.status.add(old_data.problem(facts, self._node))
+        if self._node is None and self._is_start_postponed:
+            self.status.add(Code.DAEMON_STATE(state="starting"))
+        self.status.add(
+            *unit_status.from_node(self._node),
+            old_data.note(self._node),
+            *self._backup_notes,
+            Code.API_CERTIFICATE(detail=self._api_note) if self._api_note else None,
             storage.unused_volume_note(self._charm.model),
             workload.confinement_note(),
             last_backup.success_note(),
         )
-        if self._node is None and self._is_start_postponed:
-            self.status.add(ops.WaitingStatus("controllerd is starting"))
-        node_status = unit_status.from_node(self._node, *notes, lost_writes=old_data.note(self._node))
-        self.status.add_node(self._node, node_status)
         self._has_seen_node = True
         self._staying_units = facts.goal.alive if facts.goal is not None else frozenset()
 
@@ -297,8 +291,7 @@ class Reconciler:
             return workload.ensure_running(restart=restart)
         except systemd.SystemdError as error:
             logger.error("%s", error)
-            problem = f"{workload.SERVICE} failed to start: see `journalctl -u {workload.SERVICE}`"
-            self.status.add(ops.BlockedStatus(problem), Severity.STOPS_WRITES)
+            self.status.add(Code.DAEMON_FAILED(service=workload.SERVICE))
             return False
 
     def _start_leaving_member_and_wait(self) -> None:

@@ -10,6 +10,7 @@ import controller_conf
 import db_cluster
 import paths
 from controller.unit import unix_http
+from dbaccessor.problems.catalogue import Code
 from hook_facts import Facts
 from hook_status import HookStatus
 from publish import Published
@@ -63,7 +64,7 @@ def _write_and_reload(
         changed = controller_conf.write(new_conf, paths.STATE_DIR)
     except controller_conf.NotRendered as error:
         logger.warning("controller.conf not updated: %s", error)
-        status.add(ops.WaitingStatus(f"controller.conf not written: {error}"))
+        status.add(Code.CONF_NOT_WRITTEN(detail=error))
         return False
     if changed:
         is_notified = unix_http.reload(paths.STATE_DIR)

@@ -13,6 +13,8 @@ import ops
 import db_cluster
 import hook_facts
 import leader
+import unit_status
+from dbaccessor.problems.catalogue import Code
 from hook_facts import Facts
 from hook_status import HookStatus
 
@@ -25,17 +27,15 @@ class SharedMachine(ops.Object):
     def __init__(self, charm: ops.CharmBase, other_unit: str) -> None:
         super().__init__(charm, "shared-machine")
         self._charm = charm
-        self._reason = (
-            f"{other_unit} already uses this machine: remove {charm.unit.name} and add a unit on another machine"
-        )
+        self._problem = Code.SHARED_MACHINE(other=other_unit, unit=charm.unit.name)
         for bound_event in charm.on.events().values():
             self.framework.observe(bound_event, self._on_event)
 
     def _on_event(self, event: ops.EventBase) -> None:
         if isinstance(event, ops.ActionEvent):
-            event.fail(self._reason)
+            event.fail(str(self._problem))
         elif isinstance(event, ops.CollectStatusEvent):
-            event.add_status(ops.BlockedStatus(self._reason))
+            event.add_status(unit_status.of(self._problem))
         elif not isinstance(event, ops.InstallEvent):
             self._publish(event)
 

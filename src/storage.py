@@ -18,12 +18,13 @@ import controller_conf
 import paths
 from controller.unit import charm_settings, hold, lxd_settings
 from db_cluster import UnitBag
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 
 logger = logging.getLogger(__name__)
 
 REGISTRATIONS = "registrations"  # A subdirectory of the state directory, with one file for each user.
 NAME = "data"
-DETACHED = ops.WaitingStatus(f"this unit's storage (name: {NAME}) is not attached")
 _DIRECTORY = "ha-controller"
 
 
@@ -78,27 +79,22 @@ def forget_settings(folder: Path) -> None:
             file.unlink()
 
 
-def missing_volume_status(model: ops.Model) -> ops.StatusBase | None:
-    """Return a unit status if the volume with this unit's data is detached or being detached, or else None."""
+def missing_volume_problem(model: ops.Model) -> Problem | None:
+    """Return a problem if the volume with this unit's data is detached or being detached, or else None."""
     if not is_used():
         return None
     if (directory := _find_mounted_directory(model)) is None:
-        return DETACHED
+        return Code.STORAGE_DETACHED()
     if directory != paths.STATE_DIR.readlink():
-        storage_id = model.storages[NAME][0].full_id
-        return ops.BlockedStatus(
-            f"{storage_id} does not contain this unit's data: run juju detach-storage {storage_id},"
-            " then attach the correct storage"
-        )
-    return None if paths.STATE_DIR.exists() else DETACHED
+        return Code.STORAGE_WRONG(storage=model.storages[NAME][0].full_id)
+    return None if paths.STATE_DIR.exists() else Code.STORAGE_DETACHED()
 
 
-def unused_volume_note(model: ops.Model) -> str | None:
+def unused_volume_note(model: ops.Model) -> Problem | None:
     """Return a note for the unit status if the unit has a volume but keeps its data on the machine's disk."""
     if is_used() or not model.storages[NAME]:
         return None
-    remedy = f"to move it: juju add-unit {model.app.name}, then juju remove-unit {model.unit.name}"
-    return f"data is on the machine's disk, not in the {NAME} storage; {remedy}"
+    return Code.STORAGE_UNUSED(app=model.app.name, unit=model.unit.name)
 
 
 def _find_mounted_directory(model: ops.Model) -> Path | None:

@@ -25,6 +25,8 @@ import old_release
 import paths
 import storage
 from controller.unit import confinement, hold
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.support import files
 from jobs import runs, services
 from options import LOG_LEVEL_DEFAULT, Options
@@ -121,9 +123,9 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
     return due
 
 
-def confinement_note() -> str | None:
+def confinement_note() -> Problem | None:
     """Return a note for the unit's status if controllerd runs without its sandbox."""
-    return "running unconfined because manifolds are installed" if confinement.DROP_IN.exists() else None
+    return Code.UNCONFINED() if confinement.DROP_IN.exists() else None
 
 
 def _boot_link() -> Path:

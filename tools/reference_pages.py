@@ -1,4 +1,4 @@
-"""Writes the commands, options, actions and relations into the pages of the reference, from their sources."""
+"""Writes the commands, options, actions, relations and statuses into the pages of the reference, from their sources."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ import yaml
 
 from controller.hactl import app as hactl
 from dbaccessor.cli import grammar
+from dbaccessor.problems import catalogue, phrases, problem
 
 _ROOT = Path(__file__).parents[1]
 _BEGIN = "<!-- `tox -e format` writes the text from here on. Change its source instead. -->"
@@ -98,7 +99,38 @@ def commands() -> Iterator[str]:
         yield from _command_section(command, common)
 
 
-_PAGES = {"charm.md": (options, actions, relations), "dbaccessor.md": (commands,), "hactl.md": (verbs,)}
+def statuses() -> Iterator[str]:
+    guides = {
+        code: re.sub(r"[^\w -]", "", section.partition("\n")[0].lower()).replace(" ", "-")
+        for section in (_ROOT / "docs/how-to/troubleshoot.md").read_text().split("\n## ")
+        for codes in re.findall(r"^- (`.*?`):", section, re.MULTILINE)
+        for code in re.findall(r"`(.*?)`", codes)
+    }
+    _, *sections = re.split(r"^    # ", inspect.getsource(catalogue.Code), flags=re.MULTILINE)
+    for section in sections:
+        rows = ["| code | seriousness | level | message | remedy |", "|---|---|---|---|---|"]
+        for name in re.findall(r"^    (\w+) = ", section, re.MULTILINE):
+            entry = catalogue.Code[name]
+            guide = guides.get(entry.code)
+            code = f"[`{entry.code}`](../how-to/troubleshoot.md#{guide})" if guide else f"`{entry.code}`"
+            texts = map(_template_prose, (entry.text.removesuffix(":"), entry.remedy))
+            rows.append(f"| {' | '.join((code, entry.seriousness, entry.level, *texts))} |")
+        yield from (f"## {section.splitlines()[0]}", "\n".join(rows))
+
+
+def _template_prose(template: str) -> str:
+    """Return a template of the catalogue in the charm's phrases, with its parameters in capitals."""
+    known = {**vars(phrases.CHARM), **problem.SINGULAR, "them": "it"}
+    text = re.sub(r"{(\w+)}", lambda field: known.get(field[1], field[1].upper()), re.sub(r"\[\w+\?", "[", template))
+    return _help_prose(text).replace("[", r"\[")
+
+
+_PAGES = {
+    "charm.md": (options, actions, relations),
+    "dbaccessor.md": (commands,),
+    "hactl.md": (verbs,),
+    "statuses.md": (statuses,),
+}
 
 
 def _yaml(name: str) -> Any:

@@ -30,6 +30,7 @@ from dbaccessor.client.aio.database import Database
 from dbaccessor.client.aio.schema import Patch
 from dbaccessor.client.local_reads import library as sqlite_library
 from dbaccessor.dqlite import kernel_aio, native, udf_loader
+from dbaccessor.member.reporting import problem_list
 from dbaccessor.member.worker import Worker
 from dbaccessor.state import directory_lock, socket_server, status_socket
 from dbaccessor.state.socket_server import Caller
@@ -231,12 +232,13 @@ class DbAccessor:
     def describe(self) -> Status:
         """Return the same information as `status`, as a typed object."""
         library = native.load()
-        return msgspec.structs.replace(
+        status = msgspec.structs.replace(
             self._running.status(),
             version=__version__,
             dqlite_version=library.version,
             sqlite_version=library.sqlite_version,
         )
+        return msgspec.structs.replace(status, problems=problem_list.collect(status, has_hactl=False))
 
     def nudge(self) -> None:
         """Read controller.conf now instead of within two seconds. Any thread may call this."""

@@ -12,18 +12,16 @@ from typing import Literal
 import msgspec
 
 from dbaccessor.epoch import Epoch
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
+from dbaccessor.problems.status_line import Line as Line
+from dbaccessor.support import previous_texts
 from dbaccessor.support.majority import quorum
 from dbaccessor.support.node_names import without_node_ids as without_node_ids
 
 SCHEMA = 1
-# How `Cluster.advice` begins if the cluster is healthy but not highly available.
-# Other versions match this text, so never reword it.
-NOT_HA = "not HA: may lose 0"
-GROWING = f"{NOT_HA}; waiting for the new units to join"
-UNSETTLED = "it has not heard from the leader yet"  # The only `Member.problem` that is not a fault.
+NOT_HA = (Code.NOT_HA, Code.TOO_FEW_MEMBERS, Code.GROWING)  # The cluster is healthy, but has one or two members.
 LOST_DATA = "lost-data"  # The `Wait.for_` of a controller when no controller has the cluster's data.
-JOB_ADVICE = "see `hactl jobs`"
-PROVIDER_ADVICE = "see `hactl machines`"
 
 VOTERS = 3
 # The HAControllerDatabaseNearlyFull alert uses the same threshold.
@@ -32,7 +30,6 @@ NEARLY_FULL_PERCENT = 80
 Health = Literal["healthy", "degraded", "no-quorum", "down"]
 # The reason for a graceful shutdown. "stop" is any other SIGTERM, which may or may not be followed by a restart.
 Absence = Literal["restart", "hold", "stop"]
-Level = Literal["active", "waiting", "blocked"]
 
 
 class Wait(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -42,6 +39,15 @@ class Wait(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     since: str
     reason: str
     remedy: str = ""
+    source: Problem | None = msgspec.field(default=None, name="problem")  # 0.10.0 sends only the texts.
+
+    @classmethod
+    def of(cls, topic: str, problem: Problem, since: str) -> Wait:
+        return cls(for_=topic, since=since, reason=problem.text, remedy=problem.remedy, source=problem)
+
+    @property
+    def problem(self) -> Problem:
+        return self.source or Problem(text=self.reason, remedy=self.remedy)
 
 
 class Conf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -67,6 +73,7 @@ class Member(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     here: bool = False
     failure_domain: str = ""
     problem: str = ""  # Why the member is unhealthy even though it responds.
+    problem_code: str = ""
     unit: str = ""
     version: str = ""
     lag: int | None = None  # How many log entries it lacks. None for a spare, or if the leader has not reported it.
@@ -97,11 +104,15 @@ class Cluster(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     may_lose: int = 0
     problem: str = ""
     advice: str = ""
+    problems: Sequence[Problem] = []  # The source of `problem` and `advice`.
     stall: Stall | None = None
     data_lost_on: str = ""  # As in controller.conf.
     dropped: Sequence[str] = []
     log_ended_at: int = 0  # The last log index at the latest forced reconfiguration, 0 if there was none.
     members: Sequence[Member] = []
+
+    def has(self, *codes: Code) -> bool:
+        return any(problem.is_(*codes) for problem in self.problems)
 
     @property
     def silent(self) -> tuple[str, ...]:
@@ -170,13 +181,11 @@ class LocalReads(msgspec.Struct, frozen=True):
     on: bool
     reason: str = ""
     lasting: bool = False
+    code: str = ""
 
-
-class Line(msgspec.Struct, frozen=True):
-    """One line in `juju status`. `level` is Juju's status name. If "blocked", `text` says what to do."""
-
-    level: Level
-    text: str
+    @property
+    def lacks_voters(self) -> bool:
+        return (self.code or previous_texts.code_of(self.reason)) == "too-few-voters"
 
 
 class Headline(msgspec.Struct, frozen=True):
@@ -200,6 +209,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     reason: str = ""
     since: str = ""
     waits: Sequence[Wait] = []
+    problems: Sequence[Problem] = []  # Everything in this document that the status commands report.
     leader_changes: int = 0
     ready_seconds: float | None = None
     last_handover: Handover | None = None
@@ -215,3 +225,8 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     local_reads: LocalReads | None = None  # Only from a member of `connect` or `serve`.
     address_notes: Sequence[str] = []
     api_addresses: Sequence[str] = []  # Where other machines can connect to this controller.
+
+    @property
+    def serves(self) -> bool:
+        """Whether this node is a member of a cluster that has a leader."""
+        return self.state == "serving" and self.cluster is not None and self.cluster.leader is not None

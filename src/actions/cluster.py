@@ -16,9 +16,10 @@ import unit_status
 import workload
 from actions import data_repair, parameters, preparation, results
 from backup import archives
-from controller.unit import control_client, data_loss, hold
+from controller.unit import control_client, hold
 from controller.unit.failure import Failure
 from dbaccessor import conf
+from dbaccessor.problems.catalogue import Code
 from jobs import runs
 from tls import certificates
 
@@ -100,7 +101,7 @@ class UnitActions(ops.Object):
         if (status := control_socket.status(paths.STATE_DIR)) is not None:
             return status
         if hold.is_held(paths.STATE_DIR):
-            return unit_status.stopped_by_operator(self._unit).message
+            return str(Code.DAEMON_HELD(unit=self._unit))
         if not (paths.STATE_DIR / conf.FILE_NAME).exists():
             return f"{self._unit} is not set up yet: try again when `juju status` shows it as active"
         return "controllerd is not responding on this unit: see `journalctl -u ha-controller`"
@@ -141,7 +142,7 @@ class UnitActions(ops.Object):
     def stop_service(self, event: ops.ActionEvent) -> None:
         def show(reason: str) -> None:
             event.log(reason)
-            self._charm.unit.status = ops.MaintenanceStatus(f"a stop is {reason}")
+            self._charm.unit.status = unit_status.of(Code.DAEMON_STOPPING(detail=reason))
 
         runs.wait_until_finished(show)
         warning = preparation.quorum_warning(self._read_status())
@@ -192,7 +193,9 @@ class UnitActions(ops.Object):
     def accept_data_loss(self, event: ops.ActionEvent) -> None:
         relation = self.model.get_relation(db_cluster.ENDPOINT)
         if relation is None or not self._charm.unit.is_leader():
-            event.fail(f"this action must run on the leader unit: {data_loss.accept_command(self._charm.app.name)}")
+            event.fail(
+                f"this action must run on the leader unit: juju run {self._charm.app.name}/leader accept-data-loss"
+            )
             return
         _, app = self._read_bags()
         if not app.data_lost_on:
@@ -208,7 +211,7 @@ class UnitActions(ops.Object):
         try:
             apply = data_repair.is_confirmed(self._unit, confirmed_unit)
             if apply:
-                self._charm.unit.status = ops.MaintenanceStatus("replacing the cluster's data")
+                self._charm.unit.status = unit_status.of(Code.REPLACING_DATA())
             outcome = work(apply)
             event.set_results(outcome | ({"next": results.command(outcome["next"])} if "next" in outcome else {}))
         except (Failure, OSError) as error:

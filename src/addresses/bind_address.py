@@ -15,6 +15,8 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass, replace
 
 from controller.api.scopes import Scope, parse, scope_of
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 
 
 @dataclass(frozen=True, order=True)
@@ -55,9 +57,8 @@ class Missing:
 
     usable_addresses: frozenset[str] = frozenset()
 
-    @property
-    def reason(self) -> str:
-        return "no address on the db-cluster binding yet"
+    def problem(self, app: str) -> Problem:
+        return Code.BINDING_EMPTY()
 
 
 @dataclass(frozen=True)
@@ -67,9 +68,9 @@ class NoneLocal:
     rejected: tuple[Candidate, ...]
     usable_addresses: frozenset[str] = frozenset()
 
-    def reason(self, app: str) -> str:
+    def problem(self, app: str) -> Problem:
         listing = "; ".join(f"{c}: {c.kind}" for c in self.rejected)
-        return f"run `juju bind {app} db-cluster=<space>`: no local-cloud address among {listing}"
+        return Code.BINDING_NOT_LOCAL(app=app, addresses=listing)
 
 
 @dataclass(frozen=True)
@@ -87,16 +88,9 @@ class Ambiguous:
         addresses = [ipaddress.ip_address(c.address) for c in self.candidates]
         return any(sum(address in subnet for address in addresses) == 1 for subnet in subnets)
 
-    def reason(self, app: str) -> str:
-        listing = "; ".join(map(str, self.candidates))
-        if self.can_fix_with_binding:
-            return (
-                f"run `juju bind {app} db-cluster=<space>` to choose between several local-cloud addresses: {listing}"
-            )
-        return (
-            "several local-cloud addresses in one subnet; remove one, because a binding cannot choose between them:"
-            f" {listing}"
-        )
+    def problem(self, app: str) -> Problem:
+        code = Code.BINDING_AMBIGUOUS if self.can_fix_with_binding else Code.SUBNET_AMBIGUOUS
+        return code(app=app, addresses="; ".join(map(str, self.candidates)))
 
 
 Choice = Unique | Missing | NoneLocal | Ambiguous

@@ -14,6 +14,8 @@ from dataclasses import dataclass
 
 from addresses.bind_address import Candidate
 from controller.api.scopes import Scope, scope_of
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 
 OPTION = "juju-mgmt-space"
 BINDING = "management"
@@ -28,15 +30,14 @@ class SpaceRequest:
 
     - `name`: the space, or "" for none. None means that the option is invalid, which leaves the current space unchanged
     - `subnets`: this unit's subnets in the space
-    - `blocked`, `waiting`: messages for the unit status, or ""
-    - `note`: a note for the application status, or ""
+    - `problem`: a problem for the unit status
+    - `note`: a note for the application status
     """
 
     name: str | None = ""
     subnets: tuple[str, ...] = ()
-    blocked: str = ""
-    waiting: str = ""
-    note: str = ""
+    problem: Problem | None = None
+    note: Problem | None = None
 
 
 def find(
@@ -47,24 +48,17 @@ def find(
     `candidates` are those addresses, in any order and possibly with duplicates. `failure` is the error message if
     network-get failed. `others` are the addresses on the `db-cluster` binding.
     """
-    remedy = (
-        f"run `juju bind {app} {BINDING}=<space>` or give this unit an address in the space; until then,"
-        " agents get all of its addresses"
-    )
     if failure or not candidates:
         return SpaceRequest(
-            name, waiting=f"{OPTION} is {name}: {failure or f'no address on the {BINDING} binding'}; {remedy}"
+            name, problem=Code.MANAGEMENT_EMPTY(space=name, app=app, detail=failure, is_empty=not failure)
         )
     usable = [
         c for c in candidates if scope_of(c.address) not in _UNREACHABLE_SCOPES and c.subnet and not c.duplicate_reason
     ]
     if not usable:
         listing = "; ".join(f"{c}: {c.kind}" for c in sorted(set(candidates)))
-        return SpaceRequest(
-            name, blocked=f"{OPTION} is {name}: {remedy}; no address is reachable by agents among {listing}"
-        )
+        return SpaceRequest(name, problem=Code.MANAGEMENT_UNREACHABLE(space=name, app=app, addresses=listing))
     subnets = tuple(sorted({c.subnet for c in usable}))
     if {c.address for c in candidates} != {c.address for c in others}:
         return SpaceRequest(name, subnets)
-    note = f"{OPTION} is {name}: agents dial {', '.join(subnets)}, the subnets of db-cluster"
-    return SpaceRequest(name, subnets, note=f"{note}; to use other subnets, run `juju bind {app} {BINDING}=<space>`")
+    return SpaceRequest(name, subnets, note=Code.MANAGEMENT_NOT_BOUND(space=name, app=app, subnets=", ".join(subnets)))

@@ -28,6 +28,7 @@ import paths
 from control_socket import ClientUpdate
 from controller.unit import control_client
 from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
+from dbaccessor.problems.catalogue import Code
 from hook_status import HookStatus
 
 logger = logging.getLogger(__name__)
@@ -61,7 +62,7 @@ def sync(charm: ops.CharmBase, node: control_socket.Status | None, status: HookS
         logger.info("cannot update the users of related applications: %s", problem)
         # The node's status already reports these two errors.
         if not (isinstance(error, Failure) and error.code in (NO_QUORUM, UNREACHABLE)):
-            status.add(ops.WaitingStatus(f"related applications are waiting for API access: {problem}"))
+            status.add(Code.API_ACCESS_DELAYED(names="related applications", count=2, detail=problem))
         return ClientUpdate(is_complete=False)
 
 
@@ -105,9 +106,9 @@ def _sync_users(
         try:
             needed_users.add(_publish_login(charm, relation, details, users))
         except ops.ModelError as error:
-            problem = f"{relation.app.name} is waiting for API access: {' '.join(str(error).split())}"
+            problem = Code.API_ACCESS_DELAYED(names=relation.app.name, detail=" ".join(str(error).split()))
             logger.info("leader: %s", problem)
-            status.add(ops.WaitingStatus(problem))
+            status.add(problem)
             needed_users |= {user for user in users if _relation_id_of(user) == str(relation.id)}
             is_complete = False
     _remove(charm.model, users - needed_users, {str(relation.id) for relation in relations})

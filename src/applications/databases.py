@@ -33,9 +33,11 @@ from applications.ownership import Decision, Duplicate, Granted, Missing, Reques
 from controller.unit.database_records import Change, Credential, Record
 from controller.unit.failure import NO_QUORUM, UNREACHABLE, Failure
 from dbaccessor.network.tls import grants
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.support import files
 from hook_facts import Facts
-from hook_status import HookStatus, Severity
+from hook_status import HookStatus
 from tls import certificate_files
 
 logger = logging.getLogger(__name__)
@@ -256,9 +258,7 @@ def _assign_databases(
                     _ensure_credential(charm, relation, requester, decision.name, accesses)
                     entitled[relation.id] = decision
                 else:
-                    severity = Severity.LOST_DATA if isinstance(decision, Missing) else Severity.STOPS_WRITES
-                    reason = _explain_wait(decision, requester, stored, missing, charm.app.name)
-                    status.add(ops.BlockedStatus(reason), severity)
+                    status.add(_explain_wait(decision, requester, stored, missing, charm.app.name))
             except (Failure, ops.ModelError) as error:
                 problems[relation] = error
         if requests.requesters:
@@ -279,10 +279,10 @@ def _list_credentials(accesses: Mapping[int, Access], entitled: Mapping[int, Rec
     try:
         records.set_credentials(credentials)
     except Failure as error:
-        problem = f"cannot update the list of valid credentials yet: {' '.join(str(error).split())}"
+        problem = Code.CREDENTIALS_DELAYED(detail=" ".join(str(error).split()))
         logger.info("leader: %s", problem)
         if not _is_transient(error) and workload.restart_pending_seconds() is None:
-            status.add(ops.WaitingStatus(problem))
+            status.add(problem)
         return False
     return True
 
@@ -293,35 +293,30 @@ def _explain_wait(
     stored: Mapping[str, Record],
     missing: Sequence[Record],
     app_name: str,
-) -> str:
-    """Return the status message for a requester that gets no database, with the remedy."""
+) -> Problem:
+    """Return the problem of a requester that gets no database."""
+    title = requester.title
     if isinstance(decision, Duplicate):
-        return (
-            f"{requester.title} requested database {requester.request} twice, so relation {requester.relation} has no"
-            " database: give each endpoint its own database_name, or remove one relation"
-        )
-    request = shlex.quote(requester.request)
-    command = f"juju run {app_name}/leader hand-over-database application={requester.name} request={request}"
+        return Code.DATABASE_REQUESTED_TWICE(title=title, request=requester.request, relation=requester.relation)
+    command = {"app": app_name, "application": requester.name, "request": shlex.quote(requester.request)}
     if isinstance(decision, Missing):
-        return (
-            f"{requester.title} is waiting because database {decision.database} is missing: restore its data,"
-            f" or run {command} database={NEW}"
-        )
+        return Code.DATABASE_MISSING(title=title, database=decision.database, **command)
     likeliest = decision.databases[0]
-    precondition = "" if stored[likeliest].is_whole else f"when the restore of {likeliest} has finished, "
-    if any(record.name == likeliest for record in missing):
-        precondition = f"it now holds {stored[likeliest].known_as}'s data; if that is right, {precondition}"
-    return (
-        f"{requester.title} may be the owner of {' or '.join(decision.databases[:3])}: {precondition}{command}"
-        f" database={likeliest}, or database={NEW}"
+    return Code.DATABASE_OWNER_UNKNOWN(
+        title=title,
+        databases=" or ".join(decision.databases[:3]),
+        database=likeliest,
+        holder=any(record.name == likeliest for record in missing) and stored[likeliest].known_as,
+        is_restoring=not stored[likeliest].is_whole,
+        **command,
     )
 
 
 def _report_problem(relation: ops.Relation, error: Exception, status: HookStatus) -> None:
-    problem = f"{relation.app.name} is waiting for its database: {' '.join(str(error).split())}"
+    problem = Code.DATABASE_DELAYED(application=relation.app.name, detail=" ".join(str(error).split()))
     logger.info("leader: %s", problem)
     if not _is_transient(error):
-        status.add(ops.WaitingStatus(problem))
+        status.add(problem)
 
 
 def _is_transient(error: Exception) -> bool:

@@ -12,11 +12,13 @@ import datetime
 import msgspec
 
 import paths
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.support import files
 
 _FILE = "last.json"
 # Stored when a backup begins, because a power cut leaves no time to store a failure.
-# Other versions match this text, so never reword it.
+# This is a stored value, not a message. The status shows `Code.BACKUP_UNFINISHED` for it.
 UNFINISHED = "it has not finished"
 
 
@@ -27,12 +29,12 @@ class LastBackup(msgspec.Struct, frozen=True):
     problem: str = ""
 
     @property
-    def note(self) -> str:
+    def note(self) -> Problem:
         """The note for the unit's status."""
         when = f"{self.at:%Y-%m-%d %H:%M} UTC"
         if self.problem == UNFINISHED:
-            return f"the backup started at {when} has not finished"
-        return f"backup failed at {when}: {self.problem}" if self.problem else f"last backup {when}"
+            return Code.BACKUP_UNFINISHED(time=when)
+        return Code.BACKUP_FAILED(time=when, detail=self.problem) if self.problem else Code.LAST_BACKUP(time=when)
 
 
 def remember(problem: str = "") -> None:
@@ -47,13 +49,13 @@ def forget() -> None:
     (paths.BACKUPS / _FILE).unlink(missing_ok=True)
 
 
-def failure_note() -> str | None:
+def failure_note() -> Problem | None:
     """Return the note for the unit status if the last backup has failed or not finished."""
     result = _read()
     return result.note if result is not None and result.problem else None
 
 
-def success_note() -> str | None:
+def success_note() -> Problem | None:
     """Return the note for the unit status if the last backup has succeeded."""
     result = _read()
     return result.note if result is not None and not result.problem else None

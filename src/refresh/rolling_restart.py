@@ -12,8 +12,10 @@ import control_socket
 import db_cluster
 import hook_facts
 import paths
+import unit_status
 import workload
 from controller.unit import planned_stop
+from dbaccessor.problems.catalogue import Code
 from hook_facts import Facts
 from hook_status import HookStatus
 from jobs import runs
@@ -67,24 +69,24 @@ def may_restart_now(unit: ops.Unit, facts: Facts, report: HookStatus, *, resume:
                     if not view.expired:
                         # Waiting for the run must not use up the deadline that protects the quorum.
                         workload.pause_restart_timer()
-                    report.add(ops.WaitingStatus(f"restart pending: {drain_reason}"))
+                    report.add(Code.RESTART_PENDING(detail=drain_reason))
                     return False
                 logger.info("restarting to apply new code or options: %s", reason)
                 return True
             case restarts.Pause(after):
                 workload.pause_restart_timer()
-                resume_command = f"juju run {unit.name} resume-refresh"
-                report.add(ops.BlockedStatus(f"restart pending: paused after {after}; to continue: {resume_command}"))
+                report.add(Code.REFRESH_PAUSED(after=after, unit=unit.name))
                 return False
             case restarts.Wait(reason, should_poll, unlimited):
                 if unlimited:
                     workload.pause_restart_timer()
                 else:
                     workload.resume_restart_timer()
-                pending_status = ops.WaitingStatus(f"restart pending: {reason}")
+                pending = Code.RESTART_PENDING(detail=reason)
                 if not should_poll or now - started_at >= restarts.TIMEOUT_SECONDS:
-                    report.add(pending_status)
+                    report.add(pending)
                     return False
                 if reason != last_reason:
-                    unit.status, last_reason = pending_status, reason  # Set it now, because this hook may take a while.
+                    unit.status = unit_status.of(pending)  # Set it now, because this hook may take a while.
+                    last_reason = reason
         time.sleep(POLL_SECONDS)

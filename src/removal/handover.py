@@ -22,6 +22,8 @@ import paths
 import unit_status
 from backup import archives, names
 from controller.unit import hold
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from jobs import runs
 from removal import last_copy
 
@@ -30,7 +32,6 @@ logger = logging.getLogger(__name__)
 # Longer than a cloud takes to provision a machine. After this, the hook fails and Juju retries it.
 DEADLINE_SECONDS = 1800.0
 POLL_SECONDS = 1.0
-LEAVING = ops.MaintenanceStatus("leaving the cluster")
 
 
 class RemovalBlocked(Exception):
@@ -58,7 +59,7 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         must_wait = not may_leave or drain_reason is not None
         if not must_wait:
             if has_waited:  # Leaving can take a minute, during which the reason for the wait would be outdated.
-                charm.unit.status = last_status = LEAVING
+                charm.unit.status = last_status = unit_status.of(Code.LEAVING())
             has_left, refusal = control_socket.leave(paths.STATE_DIR)
             logger.info("this unit %s", refusal)
             if has_left or is_outside_cluster or last_copy.can_leave(view := _read_view(charm.unit.name, app, refusal)):
@@ -66,12 +67,11 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         has_waited = must_wait
         now = time.monotonic()
         leaderless_since = math.inf if view.members else min(leaderless_since, now)
-        status = unit_status.one_line(
-            ops.MaintenanceStatus(f"will leave the cluster after {drain_reason}")
+        status = unit_status.of(
+            Code.LEAVING_AFTER_JOBS(detail=drain_reason)
             if drain_reason
-            else last_copy.waiting_status(view, leaderless_seconds=max(0.0, now - leaderless_since))
+            else last_copy.explain_wait(view, leaderless_seconds=max(0.0, now - leaderless_since))
         )
-        status = unit_status.with_pointer(status)
         if status != last_status:
             logger.info("unit status: %s", status.message)
             charm.unit.status = last_status = status  # Juju shows this immediately.
@@ -81,14 +81,14 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         time.sleep(POLL_SECONDS)
 
 
-def hand_over_backups(charm: ops.CharmBase, relation: ops.Relation | None) -> str | None:
+def hand_over_backups(charm: ops.CharmBase, relation: ops.Relation | None) -> Problem | None:
     """Copy this unit's backups to the units that stay. Return a note about those that could not be copied, or None."""
     if not (files := archives.local_files()):
         return None
     # Imported lazily because it loads asyncio and the TLS code, which other hooks don't need.
     from controller.unit import backup_handover
 
-    charm.unit.status = ops.MaintenanceStatus("copying this unit's backups to the units that stay")
+    charm.unit.status = unit_status.of(Code.COPYING_BACKUPS())
     view = last_copy.View(charm.unit.name, hook_facts.goal_state(), _read_app_bag(charm, relation), None)
     # Other units may have files with the same name, unless the charm has chosen it.
     prefix = charm.unit.name.replace("/", "-")
@@ -96,7 +96,7 @@ def hand_over_backups(charm: ops.CharmBase, relation: ops.Relation | None) -> st
     remaining = backup_handover.hand_over(paths.STATE_DIR, hook_facts.members(), new_names, view.staying_units)
     if not remaining:
         return None
-    note = f"backups not copied to another unit, and lost with this machine: {', '.join(f.name for f in remaining)}"
+    note = Code.BACKUPS_LOST(files=", ".join(file.name for file in remaining))
     logger.error("%s", note)
     return note
 

@@ -13,13 +13,13 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-import ops
-
 import db_cluster
 import paths
 from control_socket import Status
 from controller.unit import hold
 from db_cluster import AppBag
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.state.identity import DbState
 from dbaccessor.status import Member
 from dbaccessor.support import natural_order
@@ -87,32 +87,21 @@ def has_successor(view: View) -> bool:
     return any(member.answers and member.controller_id in view.staying for member in view.members)
 
 
-def waiting_status(view: View, leaderless_seconds: float) -> ops.StatusBase:
-    """Return the status of a unit that must not be removed yet, with what it is waiting for and the remedy."""
-    status_class: type[ops.WaitingStatus | ops.BlockedStatus] = ops.BlockedStatus
+def explain_wait(view: View, leaderless_seconds: float) -> Problem:
+    """Return what a unit that must not be removed yet is waiting for."""
     if view.goal is None:
-        status_class = ops.WaitingStatus
-        reason = "Juju has not reported which units are staying"
-    elif view.held_on is not None:
-        start_command = f"juju exec --machine {view.held_on} -- sudo rm {paths.STATE_DIR / hold.FILE_NAME}"
-        reason = f"stopped on purpose: {start_command}"
-    elif view.node is None:
-        reason = "controllerd is not responding: see `journalctl -u ha-controller`"
-    elif not view.members and leaderless_seconds < _ELECTION_SECONDS:
-        status_class = ops.WaitingStatus
-        reason = "waiting for the cluster to elect a leader"
-    elif not view.members:
-        reason = "the cluster has no leader: start the other units' machines"
-    elif has_successor(view):
-        status_class = ops.WaitingStatus
-        reason = f"this unit {view.refusal or 'is leaving the cluster'}"
-    else:
-        staying_units = natural_order.sort(view.goal.alive - {view.unit})
-        # A longer list would push the remedy out of `juju status`.
-        units = ", ".join(staying_units) if len(staying_units) <= 2 else "a new unit"
-        status_class = ops.WaitingStatus
-        reason = f"waiting for {units} to join; if that fails, add another unit"
-    return status_class(f"may hold the last copy of the data: {reason}")
+        return Code.LAST_COPY_NO_GOAL()
+    if view.held_on is not None:
+        return Code.LAST_COPY_HELD(machine=view.held_on, file=paths.STATE_DIR / hold.FILE_NAME)
+    if view.node is None:
+        return Code.LAST_COPY_NOT_RESPONDING()
+    if not view.members:
+        return Code.LAST_COPY_ELECTION() if leaderless_seconds < _ELECTION_SECONDS else Code.LAST_COPY_NO_LEADER()
+    if has_successor(view):
+        return Code.LAST_COPY_LEAVING(detail=view.refusal, is_first_try=not view.refusal)
+    units = natural_order.sort(view.goal.alive - {view.unit})
+    is_many = len(units) > 2  # A longer list would push the remedy out of `juju status`.
+    return Code.LAST_COPY_NO_SUCCESSOR(names=not is_many and ", ".join(units), is_many=is_many)
 
 
 def _is_below_quorum(subset: Collection[object], voters: Collection[object]) -> bool:

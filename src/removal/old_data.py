@@ -25,6 +25,8 @@ from control_socket import Status
 from controller.unit import old_storage
 from controller.unit.failure import Failure
 from db_cluster import UnitBag
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.state.identity import Members
 from dbaccessor.support import files, natural_order
 from hook_facts import Facts
@@ -87,8 +89,8 @@ def reason_to_reject(facts: Facts) -> str | None:
     return None
 
 
-def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
-    """Return a blocked status if the operator must attach another volume or deal with data that was put aside."""
+def problem(facts: Facts, node: Status | None) -> Problem | None:
+    """Return a problem if the operator must attach another volume or deal with data that was put aside."""
     cluster = node.cluster if node is not None else None
     aside = {folder: hook_facts.identity(folder) for folder in old_storage.directories(paths.STATE_DIR)}
     if node is not None and node.serves and cluster is not None:
@@ -97,10 +99,7 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
             is_covered = identity.has_left or identity.epoch == cluster.epoch
             is_settled = (identity.cluster_uuid == cluster.uuid and is_covered) or old_storage.is_recovered(folder)
             if identity.cluster_uuid and not is_settled:
-                return ops.BlockedStatus(
-                    f"{folder} may contain writes that the cluster lacks: move it elsewhere, or preview what reverting"
-                    f" to it would discard: juju run {facts.unit} recover-cluster force=true from={folder}"
-                )
+                return Code.STORAGE_HAS_WRITES(directory=folder, unit=facts.unit)
         return None
     storage_names = _read_json(_STORAGES, dict[str, str])
     ids_put_aside = {identity.controller_id for identity in aside.values()}
@@ -113,21 +112,22 @@ def status(facts: Facts, node: Status | None) -> ops.StatusBase | None:
     is_member = bool(facts.node_identity.state)
     if not needed_storages or (is_member and (cluster is None or cluster.health != "no-quorum")):
         return None
-    attach = f"juju add-unit {facts.unit.rpartition('/')[0]} --attach-storage {' or '.join(needed_storages)}"
-    override = f"juju run {facts.unit} {'rebuild-cluster force=true' if is_member else _recovery_from_aside()}"
-    return ops.BlockedStatus(
-        f"this unit's storage {'may be' if is_member else 'is'} outdated: {attach}; if that storage is lost: {override}"
+    return Code.STORAGE_OUTDATED(
+        app=facts.unit.rpartition("/")[0],
+        unit=facts.unit,
+        storages=" or ".join(needed_storages),
+        is_member=is_member,
+        aside=not is_member and _newest_aside(),
     )
 
 
-def _recovery_from_aside() -> str:
-    """Return the action that previews a recovery from the data that was put aside most recently."""
+def _newest_aside() -> Path:
+    """Return the directory of the data that was put aside most recently."""
     folder = paths.STATE_DIR / _ASIDE
-    newest = max(folder.glob("*-*"), key=lambda directory: directory.name.partition("-")[2], default=folder / "DIR")
-    return f"recover-cluster force=true from={newest}"
+    return max(folder.glob("*-*"), key=lambda directory: directory.name.partition("-")[2], default=folder / "DIR")
 
 
-def note(node: Status | None) -> str | None:
+def note(node: Status | None) -> Problem | None:
     """Return a note for the unit status while data from a previous epoch is in aside/, unless nobody had used it."""
     if node is None or node.cluster is None:
         return None
@@ -136,7 +136,7 @@ def note(node: Status | None) -> str | None:
         hook_facts.identity(directory).epoch not in (None, node.cluster.epoch) and not _is_unused(directory)
         for directory in folder.glob("dqlite-*")
     )
-    return f"check {folder} for lost writes, then move it" if may_have_writes else None
+    return Code.DATA_ASIDE(directory=folder) if may_have_writes else None
 
 
 def _is_unused(directory: Path) -> bool:

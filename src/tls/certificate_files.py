@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.support import files
 from tls import certificates
 from tls.certificates import PublishedCertificates
@@ -26,11 +28,11 @@ _REQUEST = "request.pem"
 
 @dataclass(frozen=True)
 class Installed:
-    """The result of `install`. `certificate_digest` is that of the certificate in use. `waiting` is a status."""
+    """The result of `install`. `certificate_digest` is that of the certificate in use."""
 
     certificate_digest: str = ""
     changed: bool = False
-    waiting: str = ""
+    problem: Problem | None = None
 
 
 def request(state_dir: Path) -> str:
@@ -75,9 +77,7 @@ def install(state_dir: Path, pki: PublishedCertificates, controller_id: str, now
     issued = pki.issued.get(controller_id)
     own_request = _read(directory / _REQUEST).partition("\n")[2]
     if issued is None or issued.request != certificates.digest(own_request):
-        return Installed(
-            current_digest, waiting="" if current_digest else "waiting for the leader to sign this unit's certificate"
-        )
+        return Installed(current_digest, problem=None if current_digest else Code.CERTIFICATE_NOT_SIGNED())
     # Write the CA certificates first, because controllerd accepts cert.pem only if it already knows the signing CA.
     new_files = {
         "ca.pem": "".join(pki.trusted),
@@ -93,7 +93,7 @@ def install(state_dir: Path, pki: PublishedCertificates, controller_id: str, now
         cert_files.check(contents, controller_id).at(now)
     except cert_files.BadCredentials as error:
         logger.warning("cannot use the published certificate: %s", error)
-        return Installed(current_digest, waiting=f"cannot use the published certificate: {error}")
+        return Installed(current_digest, problem=Code.CERTIFICATE_NOT_INSTALLED(detail=error))
     for name, text in new_files.items():
         files.replace(directory / name, text.encode())
     logger.info("installed certificate %s, signed by CA %s", certificates.digest(issued.certificate), issued.authority)

@@ -107,7 +107,6 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "controller.api.scopes",
         "controller.unit.backup_handover",  # Only a leaving unit with backups loads it.
         "controller.unit.control_client",
-        "controller.unit.data_loss",
         "controller.unit.failure",
         "controller.unit.charm_settings",
         "controller.unit.confinement",
@@ -124,7 +123,9 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "dbaccessor.support.majority",
         "dbaccessor.support.natural_order",
         "dbaccessor.support.sanitize",
-        "dbaccessor.support.status_line",
+        "dbaccessor.problems.catalogue",
+        "dbaccessor.problems.problem",
+        "dbaccessor.problems.status_line",
         "dbaccessor.status",
         "controller.unit.unix_http",
         "dbaccessor.state.backup_times",

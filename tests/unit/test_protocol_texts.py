@@ -10,15 +10,12 @@ import pytest
 from backup import last_backup
 from controller.api import messages
 from controller.domain.models import model
-from controller.engine import engine
 from controller.plugins import rollout
 from controller.scheduler import records, runs
 from controller.unit import database_records
-from dbaccessor import status
-from dbaccessor.client.local_reads import shared_state
 from dbaccessor.client.local_transactions import leader_requests
 from dbaccessor.dqlite.protocol import group
-from dbaccessor.member.proxy import admission
+from dbaccessor.support import previous_texts
 
 ENGINE_SOURCE = Path(__file__).parents[2] / "engine" / "src"
 
@@ -27,10 +24,10 @@ ENGINE_SOURCE = Path(__file__).parents[2] / "engine" / "src"
     ("current", "released"),
     [
         # Between members.
-        (admission._DEPARTED, "has departed for good"),
-        (admission._RETIRED, "the authority that signed the certificate of"),
+        (previous_texts.DEPARTED, "has departed for good"),
+        (previous_texts.RETIRED, "the authority that signed the certificate of"),
         # From a member to a program.
-        (shared_state.TOO_FEW_VOTERS, "they need 3 voters"),
+        (previous_texts.TOO_FEW_VOTERS, "they need 3 voters"),
         (leader_requests.TIME_AHEAD, "the leader's clock was set back"),
         (group.VIOLATED, "FOREIGN KEY constraint failed"),
         # From the API server to an agent or a client.
@@ -39,10 +36,9 @@ ENGINE_SOURCE = Path(__file__).parents[2] / "engine" / "src"
         (messages.TRY_AGAIN, "try again"),
         (messages.UNAUTHORIZED, "unauthorized access"),
         # From controllerd to the charm and hactl.
-        (status.NOT_HA, "not HA: may lose 0"),
         (model.no_such("NAME"), "there is no model NAME"),
-        (engine.FAILED, "failed:"),
-        (engine.FATAL, "fatal:"),
+        (previous_texts.FAILED, "failed:"),
+        (previous_texts.FATAL, "fatal:"),
         # In stored data.
         (records.LOST, "its controller has stopped, or has lost the lease"),
         (runs.RESTORED, "the cluster was restored or rebuilt, so it is unknown whether a run has started"),

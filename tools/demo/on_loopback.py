@@ -105,7 +105,8 @@ class OnLoopback:
 
     def units(self) -> dict[str, Unit]:
         statuses = {
-            unit: unit_status.from_node(control_socket.status(self.state_dir(unit))) for unit in self._addresses
+            unit: unit_status.of(*unit_status.from_node(control_socket.status(self.state_dir(unit))))
+            for unit in self._addresses
         }
         return {unit: Unit(status.name, status.message, self._addresses[unit]) for unit, status in statuses.items()}
 

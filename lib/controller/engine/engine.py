@@ -34,17 +34,12 @@ from controller.engine.manifold import (
     Worker,
     check,
 )
+from dbaccessor.support import previous_texts
 
 log = logging.getLogger(__name__)
 
-# A stopped worker's reason starts with one of these after an error. Other versions of hactl match them, so never reword
-# them.
-FAILED = "failed:"
-FATAL = "fatal:"
-
 _T = TypeVar("_T")
 
-_MISSING_PREFIX = "missing: "
 _TIMEOUT_SECONDS = 10.0
 # A worker has recovered once it has run for twice as long as it did before it failed, within these limits.
 _MIN_RECOVERY_SECONDS = 10.0
@@ -91,6 +86,7 @@ class _Node:
     state: str = "stopped"
     since: float = field(default_factory=time.time)
     why: str = "not started yet"
+    code: str = ""  # "failed" or "missing", if that is why the worker has stopped.
     starts: int = 0
     recent_errors: int = 0
     started_at: float = 0.0
@@ -186,7 +182,7 @@ class Engine:
         With `only_missing`, only the workers that raised Missing are bounced.
         """
         for name in self._nodes.keys() & names:
-            if not only_missing or self._nodes[name].why.startswith(_MISSING_PREFIX):
+            if not only_missing or self._nodes[name].code == "missing":
                 self._bounce(name, self._nodes[name])
 
     # Starting and stopping one worker
@@ -256,7 +252,7 @@ class Engine:
         if previous_failure is not None and count and told_to_stop:
             self._failures[name] = previous_failure
         if error is not None and not is_expected and self._is_fatal(error):
-            self._set_state(node, "stopped", f"{FATAL} {error}")
+            self._set_state(node, "stopped", f"{previous_texts.FATAL} {error}", "failed")
             self._fatal = self._fatal or error
             self._ending.set()
         elif told_to_stop:
@@ -270,7 +266,7 @@ class Engine:
             self._set_state(node, "stopped", "finished")
             node.recent_errors = 0
         elif isinstance(error, Missing):
-            self._set_state(node, "stopped", f"{_MISSING_PREFIX}{error}")
+            self._set_state(node, "stopped", f"missing: {error}", "missing")
             node.recent_errors = 1
         elif isinstance(error, Bounce):
             self._set_state(node, "stopped", f"bounced: {error}" if str(error) else "bounced")
@@ -283,7 +279,7 @@ class Engine:
             delay = self._delays.after(node.recent_errors) * self._rng.uniform(0.9, 1.1)
             reason = sentence(error)
             log.error("%s failed, restarting it in %.1f s: %s", name, delay, reason, exc_info=error)
-            self._set_state(node, "stopped", f"{FAILED} {reason}")
+            self._set_state(node, "stopped", f"{previous_texts.FAILED} {reason}", "failed")
             recovery_seconds = min(max(2 * run_seconds, _MIN_RECOVERY_SECONDS), _MAX_RECOVERY_SECONDS)
             self._failures[name] = Failure(count + 1, reason, recovery_seconds)
             self._schedule_start(name, delay)
@@ -375,7 +371,8 @@ class Engine:
         return get
 
     @staticmethod
-    def _set_state(node: _Node, state: str, why: str) -> None:
+    def _set_state(node: _Node, state: str, why: str, code: str = "") -> None:
+        node.code = code
         why = why.encode(errors="replace").decode()  # An error may name a file whose name is not UTF-8.
         if (node.state, node.why) != (state, why):
             node.state = state
@@ -392,6 +389,8 @@ class Engine:
         }
         if node.why:
             entry["why"] = node.why
+        if node.code:
+            entry["code"] = node.code
         report = getattr(node.worker, "report", None)
         if callable(report):
             with contextlib.suppress(Exception):  # A worker's faulty `report` must not break the whole report.

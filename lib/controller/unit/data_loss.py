@@ -8,15 +8,8 @@ from __future__ import annotations
 
 import msgspec
 
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.status import Cluster
-
-
-def problem(lost_on: str) -> str:
-    return f"data lost: new, empty cluster since {lost_on}"
-
-
-def accept_command(application: str) -> str:
-    return f"juju run {application}/leader accept-data-loss"
 
 
 def add_to(cluster: Cluster, lost_on: str, application: str) -> Cluster:
@@ -24,17 +17,13 @@ def add_to(cluster: Cluster, lost_on: str, application: str) -> Cluster:
 
     The remedy for any other problem comes first, because a restore would not solve that problem.
     """
-    run = f"juju run {application}/leader"
-    remedies = (
-        "" if cluster.health == "healthy" else cluster.advice,
-        f"to restore a backup: {run} restore-backup new-cluster=true file=FILE",
-        f"to recover an old unit's state directory: {run} recover-cluster force=true from=DIR",
-        f"to continue without the data: {accept_command(application)}",
-    )
+    loss = Code.DATA_LOST(date=lost_on, app=application)
+    is_healthy = cluster.health == "healthy"
     return msgspec.structs.replace(
         cluster,
         data_lost_on=lost_on,
-        health="degraded" if cluster.health == "healthy" else cluster.health,
-        problem="; ".join(filter(None, (problem(lost_on), cluster.problem))),
-        advice="; ".join(filter(None, remedies)),
+        health="degraded" if is_healthy else cluster.health,
+        problem="; ".join(filter(None, (loss.text, cluster.problem))),
+        advice="; ".join(filter(None, ("" if is_healthy else cluster.advice, loss.remedy))),
+        problems=[loss] if is_healthy else [loss, *cluster.problems],
     )

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 from dbaccessor.cli.table import Line, columns
-from dbaccessor.member.policy import remedies, tentative_epoch
+from dbaccessor.member.reporting import problem_list
 from dbaccessor.status import NOT_HA, Cluster, Member, Status, without_node_ids
-from dbaccessor.support import advisories, natural_order
+from dbaccessor.support import natural_order
 
 HEALTHY = 0
 DEGRADED = 3
@@ -28,10 +28,6 @@ class Words(NamedTuple):
 
 CONTROLLER: Final = Words("controller", "ha-controller")
 MEMBER: Final = Words("member", "dbaccessor")
-_FORGET_DROPPED: Final = (
-    'once those machines no longer exist: hactl sql --write --yes "DELETE FROM controller_dropped'
-    ' WHERE controller_id IN ({})"'
-)
 
 
 def exit_code(status: Status) -> int:
@@ -60,11 +56,7 @@ def lines(status: Status, now: datetime.datetime, verbose: bool = False, words: 
 
 def _lines(status: Status, now: datetime.datetime, verbose: bool, words: Words) -> Iterator[Line]:
     yield _headline(status, f"{words.noun} {status.controller_id}")
-    for problem, remedy in _problems(status, now, words):
-        if problem:
-            yield Line(f"  {problem}", style="yellow")
-        if remedy:
-            yield Line(f"  to do: {remedy}", style="bold")
+    yield from _problems(status, now, words)
     if status.cluster is not None and status.cluster.members:
         yield Line()
         yield from _members(status.cluster.members, verbose, words)
@@ -102,45 +94,15 @@ def _fault_tolerance(cluster: Cluster) -> str:
     return f", not HA: may lose 0 of {voter_count} (losing one stops writes)"
 
 
-def _problems(status: Status, now: datetime.datetime, words: Words) -> Iterator[tuple[str, str]]:
-    """Yield pairs of a problem and its remedy, the most important first. Either text may be ""."""
-    cluster = status.cluster
-    conf = status.conf
-    reported = {""}
-    if cluster is not None:
-        advice = cluster.advice.removeprefix(f"{NOT_HA}; ")
-        # If an unhealthy cluster reports no problem, its advice describes what is wrong, so show that as the problem.
-        yield (cluster.problem, advice) if cluster.problem or cluster.health == "healthy" else (advice, "")
-        reported.add(cluster.problem)
-    for wait in status.waits:
-        if wait.reason not in reported:
-            yield f"{wait.reason} (for {age(wait.since, now)})", wait.remedy
-            reported.add(wait.reason)
-    is_serving = status.state == "serving" and cluster is not None and cluster.leader is not None
-    if status.reason not in reported and not is_serving:  # While serving, `reason` names the leader, not a problem.
-        yield status.reason, ""
-    workers = status.workers
-    if workers.problem and not (cluster is not None and workers.problem in cluster.problem):
-        yield workers.problem, "see `hactl engine`"
-    if status.nearly_full:
-        yield remedies.nearly_full(status.nearly_full)
-    yield workers.note or "", ""
-    if conf.problem:
-        yield f"a newer controller.conf was rejected: {conf.problem}", ""
-    # An epoch that has not been announced yet has not dropped any members.
-    is_tentative = any(wait.for_ == tentative_epoch.TOPIC for wait in status.waits)
-    dropped = cluster.dropped if cluster is not None and not is_tentative else ()
-    if rejoining := ", ".join(i for i in dropped if i in conf.db_bind_addresses):
-        yield f"dropped {rejoining}: each rejoins when it starts; do not start one that cannot reach this machine", ""
-    if unlisted := [i for i in dropped if i not in conf.db_bind_addresses]:
-        remedy = _FORGET_DROPPED.format(", ".join(f"'{i}'" for i in unlisted)) if words == CONTROLLER else ""
-        yield f"dropped {', '.join(unlisted)}: keep their machines off until this message disappears", remedy
-    if conf.db_unresolved:
-        yield f"no address yet for controller {', '.join(natural_order.sort(conf.db_unresolved))}", ""
-    for note in status.address_notes:
-        yield note, ""
-    if advisory := advisories.for_engine(status.sqlite_version):
-        yield advisory
+def _problems(status: Status, now: datetime.datetime, words: Words) -> Iterator[Line]:
+    cluster_problem = status.cluster.problem if status.cluster is not None else ""
+    since = {wait.reason: wait.since for wait in status.waits if wait.reason != cluster_problem}
+    for problem in problem_list.collect(status, has_hactl=words == CONTROLLER):
+        duration = f" (for {age(since[problem.text], now)})" if problem.text in since else ""
+        if not problem.is_(*NOT_HA):  # The first line reports that.
+            yield Line(f"  {problem.text}{duration}", style="yellow")
+        if problem.remedy:
+            yield Line(f"  to do: {problem.remedy}", style="bold")
 
 
 def _members(members: Iterable[Member], verbose: bool, words: Words) -> Iterator[Line]:

@@ -15,8 +15,9 @@ from dbaccessor.epoch import Epoch
 from dbaccessor.network import processes
 from dbaccessor.network.handshake import Answer, Program
 from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.hint_socket import Question
-from dbaccessor.state.identity import Identity, controller_of, withdrawal
+from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.state.reading import NewerFile, StateReader
 
 
@@ -72,7 +73,7 @@ class DirectoryConnector(FollowingConnector):
     def _no_leader(self, reason: str = "") -> errors.NotReady:
         tentative = None if self._identity is None else self._identity.tentative
         if not reason and tentative is not None and tentative.objection:
-            reason = "; ".join(withdrawal(tentative.objection))
+            reason = str(Code.RESTORE_WITHDRAWN(detail=tentative.objection))
         command = f"dbaccessor status {shlex.quote(str(self._store.state_dir))}"
         return errors.NotReady(f"{super()._no_leader(reason)}; see `{command}`")
 

@@ -29,17 +29,13 @@ from dbaccessor.member.roster import Roster
 from dbaccessor.modes import Rule
 from dbaccessor.network.dial import AddressBook, Dialer, DialError
 from dbaccessor.network.handshake import Answer, Sighting
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.identity import controller_of
 from dbaccessor.support import ticks
 
 log = logging.getLogger(__name__)
 
 _POLL_SECONDS: Final = 0.25
-_MOVE_REMEDY = (
-    "this member will switch to the new address once that changes; or restart it with the new address in its member"
-    " list"
-)
-_DUPLICATE_REMEDY = "run only one process for each member: stop the unwanted process"
 
 
 @dataclass(kw_only=True)
@@ -104,10 +100,7 @@ class AddressWatch:
             ids := self._ids_at_local_address(lambda answer: answer.leading if has_leader else bool(answer.leader))
         ):
             return None
-        real_id = min(ids)
-        address = conf.local_address
-        reason = f"the cluster knows {address} as member {real_id}, not as {conf.controller_id}"
-        return Wait("id", reason, f"if this persists, restart this member with {real_id}={address} in `members`")
+        return Wait("id", Code.WRONG_ID(host=conf.local_address, real_id=min(ids), id=conf.controller_id))
 
     def _ids_at_local_address(self, is_relevant: Callable[[Answer], bool]) -> set[str]:
         conf = self._conf
@@ -133,8 +126,7 @@ class AddressWatch:
         answers = self._answers(conf)
         self._barred_by = self._barred_by or next((i for i, answer in answers.items() if process in answer.barred), "")
         if self._barred_by:
-            reason = f"{conf.noun} {self._barred_by} has accepted another process as {conf.noun} {me}"
-            return Wait("duplicate", reason, f"{_DUPLICATE_REMEDY}; to keep this one, restart it afterwards")
+            return Wait("duplicate", Code.DUPLICATE_ACCEPTED(conf, reporter=self._barred_by, id=me))
         if self.proxy.facts.running:
             return None
         for reporter, sighting in _sightings(answers, me):
@@ -143,31 +135,23 @@ class AddressWatch:
                 sighting.address, conf.local_address or ""
             )
             if sighting.process != process and not had_same_address:
-                reason = (
-                    f"{conf.noun} {reporter} is in contact with another process running as {conf.noun} {me}, at"
-                    f" {sighting.address}"
-                )
-                return Wait("duplicate", reason, _DUPLICATE_REMEDY)
+                return Wait("duplicate", Code.DUPLICATE_PROCESS(conf, reporter=reporter, id=me, host=sighting.address))
         return None
 
-    def waits(self) -> tuple[tuple[str, str, str], ...]:
-        """Return (topic, reason, remedy) for each member that is unreachable because of its address."""
+    def waits(self) -> tuple[Wait, ...]:
+        """Return a Wait for each member that is unreachable because of its address."""
         if (conf := self._conf) is None:
             return ()
-        problems = {
-            i: (problem, "correct the name or the member list; this member will keep retrying")
-            for i, problem in self.peers.address_problems().items()
-        } | {i: (reason, _MOVE_REMEDY) for i, reason in self._move_obstacles.items()}
-        return self._loopback_waits(conf) + tuple(
-            (f"address of {i}", f"{remedies.named(conf, [i])}: {problems[i][0]}", problems[i][1])
-            for i in conf.others
-            if i in problems
-        )
-
-    def _loopback_waits(self, conf: ControllerConf) -> tuple[tuple[str, str, str], ...]:
-        """Return a wait if no peer can reach this running node. A stopped node reports a listen problem instead."""
-        problem = listener.loopback_problem(conf, self.proxy.listening, conf.others.values())
-        return (("loopback", problem.cause, problem.remedy),) if problem and self.proxy.facts.running else ()
+        details = {**self.peers.address_problems(), **self._move_obstacles}
+        waits = []
+        # A stopped node reports a listen problem instead.
+        error = listener.loopback_problem(conf, self.proxy.listening, conf.others.values())
+        if error is not None and self.proxy.facts.running:
+            waits.append(Wait("loopback", Code.LISTENING_ON_LOOPBACK(detail=error.cause, advice=error.remedy)))
+        for i in filter(details.__contains__, conf.others):
+            code = Code.MEMBER_MOVED if i in self._move_obstacles else Code.MEMBER_ADDRESS
+            waits.append(Wait(f"address of {i}", code(name=remedies.named(conf, [i]), detail=details[i])))
+        return tuple(waits)
 
     @property
     def _conf(self) -> ControllerConf | None:

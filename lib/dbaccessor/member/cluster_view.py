@@ -18,14 +18,12 @@ from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.policy import epochs
 from dbaccessor.network import peer_version
 from dbaccessor.network.handshake import Answer, RolesReport
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.state.identity import Identity, controller_of
-from dbaccessor.status import UNSETTLED, Stall
+from dbaccessor.status import Stall
 
 _ROLES = {str(role): role for role in Role}
-_NOT_FOLLOWING = "it is not following the leader; if this persists, restart it"
-_UNUSED_DATA = "it is running but not using its data, for example after a restore; see its own status for what to do"
-_LAGGING = "it is not storing new writes; if this persists, check its disk and whether large packets reach it (MTU)"
-_REFUSING = "it is rejecting new writes while it waits for a snapshot or older entries; if this persists, see its log"
 
 
 @dataclass(frozen=True)
@@ -91,24 +89,25 @@ class ClusterView:
         return self.own.stall if self.leader else None
 
     @property
-    def member_problems(self) -> dict[int, str]:
+    def member_problems(self) -> dict[int, Problem]:
         """Return the problem of each responding but unhealthy member, by Dqlite id. A member's own report wins."""
         # An unsettled member needs no help, but the quorum cannot rely on it yet.
         problems = {
-            a.dqlite_id: UNSETTLED if controller_id in self.unsettled else _NOT_FOLLOWING
+            a.dqlite_id: Code.UNSETTLED() if controller_id in self.unsettled else Code.NOT_FOLLOWING()
             for controller_id, a in self.answers.items()
             if controller_id not in self.outdated and a.dqlite_id in self.alive and self._is_not_following(a)
         }
-        problems |= {m.dqlite_id: _UNUSED_DATA for m in self.members if self._has_unused_data(m)}
-        problems |= dict.fromkeys(self.roles.lagging & self.alive, _LAGGING)
-        problems |= dict.fromkeys(self.roles.refusing & self.alive, _REFUSING)
+        problems |= {m.dqlite_id: Code.DATA_NOT_IN_USE() for m in self.members if self._has_unused_data(m)}
+        problems |= {i: Code.LAGGING() for i in self.roles.lagging & self.alive}
+        problems |= {i: Code.REFUSING() for i in self.roles.refusing & self.alive}
         for answer in self.answers.values():
             if answer.dqlite_id in self.alive and (problem := peer_version.find_problem(answer)):
-                problems[answer.dqlite_id] = f"it {problem}"
+                problems[answer.dqlite_id] = Code.MEMBER_UNSUPPORTED(detail=problem)
         if (me := self.identity) is not None:
             # A faulty disk may have stopped a member's node. Its controller still reports the cause.
-            problems |= {a.dqlite_id: a.ailing for a in self.answers.values() if a.ailing and a.epoch == me.epoch}
-            problems |= {me.dqlite_id: self.own.ailing} if self.own.ailing else {}
+            reports = {a.dqlite_id: a.ailing for a in self.answers.values() if a.ailing and a.epoch == me.epoch}
+            reports |= {me.dqlite_id: self.own.ailing} if self.own.ailing else {}
+            problems |= {i: Code.MEMBER_UNHEALTHY(detail=detail) for i, detail in reports.items()}
         return problems
 
     @property

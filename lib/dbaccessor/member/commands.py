@@ -29,7 +29,7 @@ from dbaccessor.member.executor import Executor
 from dbaccessor.member.monitor import Monitor
 from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
-from dbaccessor.member.policy import forced_rebuild, remedies
+from dbaccessor.member.policy import forced_rebuild
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.policy.decide import restart_problem
 from dbaccessor.member.proxy import drain
@@ -39,6 +39,7 @@ from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import Dialer, DialError
 from dbaccessor.network.handshake import MembershipRequest, Outcome
+from dbaccessor.problems import phrases
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.state.store import Store
 from dbaccessor.status import Absence, Handover
@@ -166,7 +167,7 @@ class Commands:
             problem, remedy = self.monitor.connection_problem()
             if problem and not force:
                 # A local connection problem can make running controllers appear to be down, so always require force.
-                advice = remedies.for_mode(self.roster.conf)
+                advice = phrases.for_mode(self.roster.conf)
                 outcome = Outcome(
                     False,
                     f"the others may still be running, and only this {advice.noun} cannot reach them: {problem}"
@@ -191,7 +192,7 @@ class Commands:
         if action.gives_up:
             summary += f"; {action.gives_up}"
         if connection_problem:
-            noun = remedies.for_mode(self.roster.conf).noun
+            noun = phrases.for_mode(self.roster.conf).noun
             summary += (
                 f"; they may still have been running, and only this {noun} could not reach them: {connection_problem}"
             )

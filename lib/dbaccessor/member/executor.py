@@ -35,6 +35,7 @@ from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import Departure, StatusRecord
 from dbaccessor.network.dial import Dialer, RefusedByPeer
 from dbaccessor.network.handshake import MembershipRequest
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state import commit_record, disk_changes
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Epoch, Identity, Tentative
@@ -118,7 +119,7 @@ class Executor:
             case actions.Bootstrap():
                 await self._bootstrap(action)
             case actions.Inquire():
-                await self._inquire(action)
+                await self._inquire()
             case actions.Start():
                 self.status_record.set_state("starting", action.reason)
                 await self._start_node()
@@ -141,10 +142,10 @@ class Executor:
             case actions.Reconfigure():
                 await self.become_single_member(action)
 
-    async def _inquire(self, action: actions.Inquire) -> None:
+    async def _inquire(self) -> None:
         identity = self.monitor.identity
         assert identity is not None
-        wait = self._inquiry_wait or actions.Wait(tentative_epoch.TOPIC, action.reason)
+        wait = self._inquiry_wait or actions.Wait(tentative_epoch.TOPIC, Code.RESTORE_ASKING())
         self.status_record.record_decision(wait, self.monitor.problems(), leader=False, running=False, announced=False)
         verdict = await epoch_inquiry.ask(
             advertisement=self.advertisement,
@@ -160,14 +161,13 @@ class Executor:
                 self.store.save_identity(announced_identity)
                 self.monitor.set_identity(announced_identity)
             case tentative_epoch.Withdraw():
-                refusal = tentative_epoch.withdrawn(verdict.reason)
-                log.error("%s; %s", refusal.reason, refusal.remedy)
+                log.error("%s", tentative_epoch.withdrawn(verdict.reason).problem)
                 withdrawn_identity = msgspec.structs.replace(identity, tentative=Tentative(objection=verdict.reason))
                 self.monitor.set_identity(withdrawn_identity)  # First, so that it applies even if the disk is full.
                 self.store.save_identity(withdrawn_identity)
             case actions.Wait():
                 self._inquiry_wait = verdict
-                raise errors.NotReady(f"{verdict.reason}; {verdict.remedy}")
+                raise errors.NotReady(str(verdict.problem))
             case _:
                 await self.execute(verdict)
 

@@ -18,7 +18,7 @@ from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
-from dbaccessor.member.policy import cluster_identity, remedies, situation
+from dbaccessor.member.policy import cluster_identity, situation
 from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.proxy.listening import Listening
@@ -245,11 +245,11 @@ class Monitor:
             keyring.problem() if keyring is not None else None,
             self.peers.distrusted(),
             unreachable=self.listening.unreachable,
-            trust_remedy=remedies.for_mode(self.roster.conf).trust,
+            conf=self.roster.conf,
             unparsed=self.node.terms.unparsed if self.node.terms is not None else None,
         )
 
     def connection_problem(self) -> tuple[str, str]:
         """Return (problem, remedy) if this controller cannot use its address or its certificate; else ("", "")."""
         problems = self.problems().local()
-        return "; ".join(reason for _, reason, _ in problems), "; ".join(remedy for _, _, remedy in problems)
+        return "; ".join(wait.reason for wait in problems), "; ".join(wait.remedy for wait in problems)

@@ -20,11 +20,11 @@ from dbaccessor.dqlite.raft.entries import Committed
 from dbaccessor.dqlite.raft.read_index import Indexes
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.member import watchdog
+from dbaccessor.member.policy import remedies
 from dbaccessor.member.raft_watch import RaftWatch
 from dbaccessor.network.raft_terms import Terms
 from dbaccessor.state import commit_record
 from dbaccessor.state.identity import Identity
-from dbaccessor.support import advisories
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +40,7 @@ class NodeManager:
     """Runs at most one node. `probe` is the node's last response, or None. Any thread may read `terms`."""
 
     def __init__(self, directory: Path) -> None:
-        if advisory := advisories.for_engine(native.load().sqlite_version):
+        if advisory := remedies.fallback_sqlite(native.load().sqlite_version):
             log.warning("%s", advisory)
         self._directory = directory
         self._node: Node | None = None

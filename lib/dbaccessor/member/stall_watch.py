@@ -20,7 +20,7 @@ from dbaccessor import timing
 from dbaccessor.dqlite.protocol.wire import Role
 from dbaccessor.dqlite.raft.backlog import Backlog
 from dbaccessor.member.cluster_view import ClusterView
-from dbaccessor.member.policy import stall_messages
+from dbaccessor.member.policy import remedies
 from dbaccessor.status import Stall
 from dbaccessor.support.majority import quorum
 
@@ -94,7 +94,7 @@ class StallWatch:
                 log.warning("commits are no longer stalled, after at least %d s", self.stall.seconds)
             self.stall = None
         elif self.stall is None:
-            log.warning("%s", stall_messages.problem(stall))
+            log.warning("%s", remedies.stalled(stall, "").text)
             self.stall = stall
         else:  # Keep the description, because each change to the status line triggers a charm hook.
             self.stall = msgspec.structs.replace(self.stall, seconds=stall.seconds)

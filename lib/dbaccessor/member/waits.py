@@ -10,10 +10,12 @@ from pathlib import Path
 
 import msgspec
 
-from dbaccessor.member.policy import actions, remedies
+from dbaccessor.conf import ControllerConf
+from dbaccessor.member.policy import actions
 from dbaccessor.member.proxy.listener import CannotListen
 from dbaccessor.network.tls.cert_files import BadCredentials
-from dbaccessor.state.disk_health import Fault
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.status import Handover, Status, Wait
 from dbaccessor.support import decoding, files
 
@@ -22,7 +24,6 @@ log = logging.getLogger(__name__)
 # A file in the state directory. A process exits right after a handover, so its successor reports the result.
 LAST_HANDOVER = "last-handover.json"
 _ROOT_CAUSE_TOPICS = ("listen", "certificate", "disk")
-_DISTRUST_TOPIC = "certificate of"
 
 
 @dataclass
@@ -69,11 +70,11 @@ class StatusRecord:
         waits = problems.waits()
         # Do not report a missing leader if this machine's own address or certificate may be what cuts it off.
         if wait is not None and not (local_problems and wait.topic == "leader"):
-            waits.insert(0, (wait.topic, wait.reason, wait.remedy))
+            waits.insert(0, wait)
         # Some reports show only the first wait, so put local problems first: they may be causing the other waits.
-        self.show(sorted(waits, key=lambda entry: entry[0] not in _ROOT_CAUSE_TOPICS))
+        self.show(sorted(waits, key=lambda entry: entry.topic not in _ROOT_CAUSE_TOPICS))
         if local_problems and not (running and leader):
-            self.set_state("waiting", local_problems[0][1])
+            self.set_state("waiting", local_problems[0].reason)
         elif isinstance(action, actions.Wait):
             if not running or not leader:
                 self.set_state("waiting", action.reason)
@@ -111,17 +112,18 @@ class StatusRecord:
             log.warning("cannot read %s: %s", self._handover_file, error)
             return None
 
-    def show(self, waits: Iterable[tuple[str, str, str]]) -> None:
-        """Replace the status's `waits` with these (topic, reason, remedy) tuples. A topic keeps its `since`."""
+    def show(self, waits: Iterable[actions.Wait]) -> None:
+        """Replace the status's `waits` with these. A topic keeps its `since`."""
         new_waits = {}
-        for topic, reason, remedy in waits:
-            previous = self._waits.get(topic)
-            if previous is None and topic.startswith(_DISTRUST_TOPIC):  # This usually needs an operator.
-                log.warning("%s; %s", reason, remedy)
+        for wait in waits:
+            previous = self._waits.get(wait.topic)
+            if previous is None and wait.problem.is_(Code.CERTIFICATE_REJECTED):  # This usually needs an operator.
+                log.warning("%s", wait.problem)
             else:
-                log.log(logging.INFO if previous is None else logging.DEBUG, "waiting (%s): %s", topic, reason)
-            since = previous.since if previous is not None else stamp(time.time())
-            new_waits[topic] = Wait(for_=topic, since=since, reason=reason, remedy=remedy)
+                log.log(logging.DEBUG if previous else logging.INFO, "waiting (%s): %s", wait.topic, wait.reason)
+            new_waits[wait.topic] = Wait.of(
+                wait.topic, wait.problem, previous.since if previous else stamp(time.time())
+            )
         self._waits = new_waits
 
     def section(self) -> Status:
@@ -142,7 +144,7 @@ class Problems:
     """Problems that the latest decision does not report. An empty value means that there is no problem."""
 
     listen: CannotListen | None
-    disk: Fault | None
+    disk: Problem | None
     certificate: BadCredentials | None
     distrusted: Mapping[str, str]
     registry: str = ""
@@ -151,39 +153,31 @@ class Problems:
     # True if this controller cannot use its address or its certificate, so that running peers may appear to be silent.
     unreachable: bool = False
     # The waits for members that cannot be reached at their addresses.
-    addresses: tuple[tuple[str, str, str], ...] = ()
-    trust_remedy: str = remedies.CHARM.trust
+    addresses: tuple[actions.Wait, ...] = ()
+    conf: ControllerConf | None = None
     unparsed: str | None = None  # Why the proxy closed a raft connection (`Terms.unparsed`).
 
-    def local(self) -> list[tuple[str, str, str]]:
-        """Return (topic, reason, remedy) for each local problem that can cut this controller off from its peers."""
-        return [w for w in self.waits() if w[0] in ("listen", "certificate")] if self.unreachable else []
+    def local(self) -> list[actions.Wait]:
+        """Return the local problems that can cut this controller off from its peers."""
+        return [w for w in self.waits() if w.topic in ("listen", "certificate")] if self.unreachable else []
 
-    def waits(self) -> list[tuple[str, str, str]]:
-        """Return (topic, reason, remedy) for each problem."""
-        waits = []
-        if self.listen is not None:
-            waits.append(("listen", str(self.listen), self.listen.remedy))
-        if self.disk is not None:
-            waits.append(("disk", *self.disk))
-        if self.certificate is not None:
-            waits.append(("certificate", str(self.certificate), self.certificate.remedy))
-        if self.unparsed:
-            remedy = (
-                "install a libdqlite version that this release was tested with on all members, then restart this one"
-            )
-            waits.append(("raft", self.unparsed, remedy))
-        if self.restart:
-            waits.append(("restart", self.restart, "fix the cause; the node will then restart automatically"))
-        for controller_id, problem in self.distrusted.items():
-            waits.append(
-                (f"{_DISTRUST_TOPIC} {controller_id}", f"member {controller_id}: {problem}", self.trust_remedy)
-            )
-        waits += self.addresses
-        if self.registry:
-            remedy = "the member retries automatically and will serve once it is registered"
-            waits.append(("registry", self.registry, remedy))
-        return waits
+    def waits(self) -> list[actions.Wait]:
+        """Return a Wait for each problem."""
+        certificate = self.certificate
+        problems = {
+            "listen": self.listen and self.listen.problem,
+            "disk": self.disk,
+            "certificate": certificate and Code.CERTIFICATE_UNUSABLE(detail=certificate, advice=certificate.remedy),
+            "raft": self.unparsed and Code.RAFT_NOT_PARSED(detail=self.unparsed),
+            "restart": self.restart and Code.NODE_CANNOT_RESTART(detail=self.restart),
+            **{
+                f"certificate of {i}": Code.CERTIFICATE_REJECTED(self.conf, id=i, detail=detail)
+                for i, detail in self.distrusted.items()
+            },
+            **{wait.topic: wait.problem for wait in self.addresses},
+            "registry": self.registry and Code.NOT_REGISTERED(detail=self.registry),
+        }
+        return [actions.Wait(topic, problem) for topic, problem in problems.items() if isinstance(problem, Problem)]
 
 
 def stamp(seconds: float) -> str:

@@ -34,6 +34,7 @@ from dbaccessor.member.policy import actions, decide
 from dbaccessor.member.reporting import status_document
 from dbaccessor.member.waits import Problems
 from dbaccessor.network.raft_terms import Terms
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state import directory_lock
 from dbaccessor.state.identity import Identity
 from dbaccessor.status import Status, Workers
@@ -124,10 +125,10 @@ class Worker:
             if not is_backing_off:  # Only a failed step postpones the retry; a failed `poll` does not.
                 self._retry_at = self._loop.time() + _RETRY_SECONDS
             record = self.parts.status_record
-            reason = f"{record.state}: {str(error) or type(error).__name__}"
+            detail = str(error) or type(error).__name__
+            retry = Code.STEP_FAILED(state=record.state, detail=detail, seconds=f"{_RETRY_SECONDS:g}")
             # Show the known problems too: one of them, such as a full disk, may be the cause.
-            retry = ("retry", reason, f"retrying every {_RETRY_SECONDS:g} s")
-            record.show([*self._problems().waits(), retry])
+            record.show([*self._problems().waits(), actions.Wait("retry", retry)])
 
     async def _step(self) -> None:
         """Observe, decide and act once."""

@@ -126,6 +126,7 @@ class Sighting(msgspec.Struct, frozen=True, rename="kebab"):
 class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """The response to a Hello: the identity of the responding controller, and the state of its node.
 
+    - `reason`, `code`: why a member was refused, for people and for programs (`dbaccessor.member.proxy.admission`).
     - `leader`: the raft name of the leader that the node is in contact with, or "". A voter learns this name from raft.
       A stand-by or a spare learns it from the leader's own Answer.
     - `members`: the members that the node's own log lists. A spare has no log, so its list is empty.
@@ -158,6 +159,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
     accepted: bool
     reason: str = ""
+    code: str = ""
     controller_id: str = ""
     cluster_uuid: str = ""
     epoch: Epoch | None = None

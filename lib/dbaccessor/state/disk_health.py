@@ -21,8 +21,9 @@ import weakref
 from collections.abc import Callable
 from concurrent import futures
 from pathlib import Path
-from typing import NamedTuple
 
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.state import free_space
 
 log = logging.getLogger(__name__)
@@ -35,18 +36,9 @@ _MIN_PAUSE_SECONDS = 0.5
 _MAX_PAUSE_SECONDS = 30.0
 # These errors are about the process, not the disk.
 _OUT_OF_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
-_REPAIR_REMEDY = "repair the disk, and this member will resume"
-
-
-class Fault(NamedTuple):
-    """What is wrong with the disk, and what an operator can do."""
-
-    problem: str
-    remedy: str
-
 
 # Each request is the future for one write's result. None stops the thread.
-_Requests = queue.SimpleQueue[futures.Future[Fault | None] | None]
+_Requests = queue.SimpleQueue[futures.Future[Problem | None] | None]
 
 
 class Disk:
@@ -63,18 +55,18 @@ class Disk:
         self._failed_at = self._retry_at = self._passed_at = -math.inf
         self._pause_seconds = _MIN_PAUSE_SECONDS
         self._passes_checks = True
-        self.fault: Fault | None = None
+        self.fault: Problem | None = None
         self.free_bytes: int | None = None
-        self._writing: futures.Future[Fault | None] | None = None
+        self._writing: futures.Future[Problem | None] | None = None
         self._write_started_at = -math.inf
-        self._write_fault: Fault | None = None
+        self._write_fault: Problem | None = None
         self._writer: threading.Thread | None = None
         self._requests: _Requests = queue.SimpleQueue()
         weakref.finalize(self, self._requests.put, None)
 
     @property
     def problem(self) -> str | None:
-        return self.fault.problem if self.fault is not None else None
+        return self.fault.text if self.fault is not None else None
 
     @property
     def is_retry_due(self) -> bool:
@@ -105,27 +97,21 @@ class Disk:
         if self.failure is not None:
             if fault is not None:  # The checks detect the cause, so they will also detect the recovery.
                 self._retry_at = self._clock()
-            fault = fault or Fault(
-                f"a write to the disk that holds {self._directory} failed: {self.failure}", _REPAIR_REMEDY
-            )
+            fault = fault or Code.DISK_WRITE_FAILED(directory=self._directory, detail=self.failure)
         if fault != self.fault:
-            log.log(
-                logging.ERROR if fault else logging.INFO, "%s", fault.problem if fault else "the disk has recovered"
-            )
+            log.log(logging.ERROR if fault else logging.INFO, "%s", fault.text if fault else "the disk has recovered")
         self.fault = fault
 
-    def _check_space(self) -> Fault | None:
+    def _check_space(self) -> Problem | None:
         self.free_bytes = None
         try:
             stats = os.statvfs(self._directory)
         except OSError as error:
-            return Fault(
-                f"{self._directory} cannot be checked for free space: {error.strerror or error}", _REPAIR_REMEDY
-            )
+            return Code.DISK_NOT_CHECKED(directory=self._directory, detail=error.strerror or error)
         self.free_bytes = stats.f_bavail * stats.f_frsize
-        return None if free_space.has_room(stats) else Fault(free_space.full(self._directory), free_space.REMEDY)
+        return None if free_space.has_room(stats) else free_space.full(self._directory)
 
-    def _check_writes(self) -> Fault | None:
+    def _check_writes(self) -> Problem | None:
         if self._writer is None or not self._writer.is_alive():
             self._start_writer()
         seconds = self._clock() - self._write_started_at
@@ -141,10 +127,7 @@ class Disk:
             if self._write_fault is None:
                 self._passed_at = self._write_started_at
         elif seconds >= _HANG_SECONDS:
-            return Fault(
-                f"the disk that holds {self._directory} is hanging: a write is taking over {_HANG_SECONDS:g} s",
-                "check the disk",
-            )
+            return Code.DISK_HANGING(directory=self._directory, seconds=f"{_HANG_SECONDS:g}")
         return self._write_fault
 
     def _start_writer(self) -> None:
@@ -162,12 +145,12 @@ def _serve_writes(directory: Path, requests: _Requests) -> None:
         outcome.set_result(_write(directory))
 
 
-def _write(directory: Path) -> Fault | None:
+def _write(directory: Path) -> Problem | None:
     try:
         with contextlib.suppress(MemoryError), tempfile.TemporaryFile(dir=directory, buffering=0) as file:
             file.write(b"\0")
             os.fdatasync(file.fileno())
     except OSError as error:
         if error.errno not in _OUT_OF_RESOURCES:
-            return Fault(f"the disk that holds {directory} rejects writes: {error.strerror or error}", _REPAIR_REMEDY)
+            return Code.DISK_REJECTS_WRITES(directory=directory, detail=error.strerror or error)
     return None

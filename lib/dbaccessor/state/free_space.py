@@ -6,16 +6,16 @@ A node with a full disk responds to every request but appends nothing, so the co
 from __future__ import annotations
 
 import os
-from typing import Final
+
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 
 # Raft creates its log in segments of 8 MiB: the one that it writes, and two more in advance.
 _NEEDED_BYTES = 24 << 20
-REMEDY: Final = "free up space on it to resume"
 
 
-def full(folder: object) -> str:
-    """Return the message for a full disk. It omits the amount of free space, which changes constantly."""
-    return f"the disk that holds {folder} is full: it needs {_NEEDED_BYTES >> 20} MiB and free inodes"
+def full(directory: object) -> Problem:
+    return Code.DISK_FULL(directory=directory, mib=_NEEDED_BYTES >> 20)
 
 
 def has_room(found: os.statvfs_result) -> bool:

@@ -12,7 +12,6 @@ from dbaccessor.epoch import Epoch as Epoch
 from dbaccessor.support import decoding, natural_order
 
 SCHEMA = 1
-KEEP_OTHERS = "to keep the others' data, stop this member, move its state directory away, and start it again"
 _NODE_NAME = re.compile(r"(?:controller-)?(.+)-(\d+)", re.DOTALL)
 
 
@@ -34,12 +33,6 @@ class Tentative(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     is_forced: bool = False
     objection: str = ""
     first_number: int | None = None
-
-
-def withdrawal(objection: str) -> tuple[str, str]:
-    """Return the reason and the remedy that a member and its clients show for a withdrawn epoch."""
-    remedy = f"{KEEP_OTHERS}; to replace their data, repeat the restore or recovery with --force"
-    return f"the restored data is not used, because {objection}", remedy
 
 
 class Identity(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):

@@ -8,7 +8,6 @@ from typing import Final
 OLDEST: Final = "0.10.0"
 UNPATCHED: Final = "runs an unpatched libdqlite instead of the engine"
 REMEDY: Final = "stop all members, upgrade them, and start them again"
-CHARM_REMEDY: Final = "run stop-service on every unit, then start-service"
 
 
 def is_supported(version: str) -> bool:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dbaccessor.dqlite import native
-from dbaccessor.support import advisories
+from dbaccessor.member.policy import remedies
 
-_ADVISORY = advisories.for_engine(native.load().sqlite_version)
+_ADVISORY = remedies.fallback_sqlite(native.load().sqlite_version)
 WARNINGS = [str(_ADVISORY)] if _ADVISORY else []
 
 

@@ -15,11 +15,13 @@ import pytest
 from ops import testing
 
 from backup import last_backup
-from dbaccessor.member.policy import remedies, stall_messages
-from dbaccessor.status import PROVIDER_ADVICE, Stall
+from dbaccessor.member.policy import remedies
+from dbaccessor.problems.catalogue import POINTER, Code
+from dbaccessor.problems.problem import Problem
+from dbaccessor.status import Stall
 from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, relation, state
 from message_facts import has_facts
-from samples import situations
+from samples import rewording, situations, statuses
 
 UNITS = {str(n): f"ha-controller/{10 + n}" for n in range(7)}
 CONF = situations.conf(units=UNITS)
@@ -61,13 +63,15 @@ def members(*roles: str, silent: str = "", problem: str = "") -> list[dict[str, 
     return listed
 
 
-def degraded(problem: str, advice: str, may_lose: int = 0, **more: Any) -> dict[str, Any]:
-    return {"health": "degraded", "ha": may_lose > 0, "may-lose": may_lose, "problem": problem, "advice": advice} | more
+def degraded(
+    problem: Problem | None, may_lose: int = 0, others: tuple[Problem, ...] = (), **more: Any
+) -> dict[str, Any]:
+    return {"health": "degraded", "ha": may_lose > 0, "may-lose": may_lose, **statuses.verdict(problem, *others)} | more
 
 
 def no_quorum(silent: str) -> dict[str, Any]:
     verdict = remedies.no_quorum(CONF, list(silent), UNITS)
-    return degraded(*verdict, health="no-quorum", leader=None, members=members(*SEVEN, silent=silent))
+    return degraded(verdict, health="no-quorum", leader=None, members=members(*SEVEN, silent=silent))
 
 
 def both(rank: Rank, *facts: str, **more: Any) -> Condition:
@@ -77,80 +81,92 @@ def both(rank: Rank, *facts: str, **more: Any) -> Condition:
 THREE = ("voter",) * 3
 SEVEN = (*THREE, "stand-by", "stand-by", "spare", "spare")
 BLOCKED = ("blocked", "blocked")
-STALL = degraded(
-    stall_messages.problem(Stall(1900, 1, 120 << 20)),
-    stall_messages.remedy(UNITS["1"], can_stop_leader=True),
-    may_lose=1,
-    stall={"seconds": 1900},
-)
 FULL_DISK = "the disk that holds /var/lib/ha-controller is full: it needs 24 MiB and free inodes"
-LXD_ERROR = f"{UNITS['1']}: cannot start machine 12: LXD's project machines has no image with the alias ubuntu/24.04"
-RIVAL = {
-    "for": "epoch",
-    "reason": f"{UNITS['1']} and this one are in rival epochs 2/9f1c2a7b and 2/77e0b3d4",
-    "remedy": "choose which data to keep with hactl recover",
-}
+LXD_ERROR = "cannot start machine 12: LXD's project machines has no image with the alias ubuntu/24.04"
 
-CLUSTER_STATES = {
-    "healthy": Condition(Rank.NOTE, ("3/3 nodes",), ("3 voters", "may lose 1")),
-    "split": both(
-        Rank.STOPS_WRITES,
-        "rival epochs",
-        "hactl",
-        cluster=degraded(*remedies.split(CONF, ["1"])),
-        document={"state": "waiting", "waits": [RIVAL | {"since": ""}]},
-        levels=("waiting", "waiting"),
-    ),
-    "two down": both(
-        Rank.STOPS_WRITES, "no quorum", UNITS["2"], "revive", "lost units", cluster=no_quorum("12"), levels=BLOCKED
-    ),
-    "six down": both(Rank.STOPS_WRITES, "no quorum", "hactl status", cluster=no_quorum("123456"), levels=BLOCKED),
-    "stall": both(Rank.STOPS_WRITES, "stalled", "check the network", UNITS["1"], cluster=STALL),
-    "one of three down": both(
-        Rank.MEMBER_FAULT,
-        f"{UNITS['2']} is not responding",
-        "revive",
-        "lost units",
-        cluster=degraded(*remedies.not_responding(CONF, ["2"]), members=members(*THREE, silent="2")),
-    ),
-    "three of seven down": both(
-        Rank.MEMBER_FAULT,
-        UNITS["6"],
-        "not responding",
-        "hactl status",
-        cluster=degraded(*remedies.not_responding(CONF, list("456")), 1, members=members(*SEVEN, silent="456")),
-    ),
-    "one stopped": both(
-        Rank.MEMBER_FAULT,
-        "stopped on purpose",
-        f"juju run {UNITS['2']} start-service",
-        cluster=degraded(*remedies.not_responding(CONF, ["2"], {"2": "hold"}), members=members(*THREE, silent="2")),
-    ),
-    "a full disk elsewhere": Condition(
-        Rank.MEMBER_FAULT,
-        app=("not HA", UNITS["2"], "is full", "24 MiB"),
-        cluster=degraded("", f"{UNITS['2']}: {FULL_DISK}", members=members(*THREE, problem=FULL_DISK)),
-    ),
-    "failed job": both(
-        Rank.WORKLOAD_FAULT,
-        "job nightly-report failed",
-        "hactl jobs",
-        cluster=degraded("job nightly-report failed", "see `hactl jobs`", 1),
-    ),
-    "LXD error": both(
-        Rank.WORKLOAD_FAULT, "cannot start machine", "hactl", cluster=degraded(LXD_ERROR, PROVIDER_ADVICE, 1)
-    ),
-    "one member": Condition(
-        Rank.NOT_HA,
-        app=("not HA", "add units until there are three"),
-        cluster={"ha": False, "may-lose": 0, "advice": remedies.too_few_members(None), "members": members("voter")},
-    ),
-    "one zone": Condition(
-        Rank.ZONES,
-        app=("losing zone eu-central-1a", "use three zones"),
-        cluster={"advice": remedies.critical_domains(CONF, ["eu-central-1a"]), "members": members(*SEVEN)},
-    ),
-}
+
+def cluster_states() -> dict[str, Condition]:
+    stall = degraded(
+        remedies.stalled(Stall(1900, 1, 120 << 20), UNITS["1"], can_stop_leader=True),
+        may_lose=1,
+        stall={"seconds": 1900},
+    )
+    rival = statuses.wait("epoch", Code.RIVAL_EPOCH(name=UNITS["1"], theirs="2/9f1c2a7b", ours="2/77e0b3d4"))
+    return {
+        "healthy": Condition(Rank.NOTE, ("3/3 nodes",), ("3 voters", "may lose 1")),
+        "split": both(
+            Rank.STOPS_WRITES,
+            "rival epochs",
+            POINTER,
+            cluster=degraded(remedies.split(CONF, ["1"])),
+            document={"state": "waiting", "waits": [rival]},
+            levels=("waiting", "waiting"),
+        ),
+        "two down": both(
+            Rank.STOPS_WRITES, "no quorum", UNITS["2"], "revive", "lost units", cluster=no_quorum("12"), levels=BLOCKED
+        ),
+        "six down": both(Rank.STOPS_WRITES, "no quorum", POINTER, cluster=no_quorum("123456"), levels=BLOCKED),
+        "stall": both(Rank.STOPS_WRITES, "stalled", "check the network", UNITS["1"], cluster=stall),
+        "one of three down": both(
+            Rank.MEMBER_FAULT,
+            f"{UNITS['2']} is not responding",
+            "revive",
+            "lost units",
+            cluster=degraded(remedies.not_responding(CONF, ["2"]), members=members(*THREE, silent="2")),
+        ),
+        "three of seven down": both(
+            Rank.MEMBER_FAULT,
+            UNITS["6"],
+            "not responding",
+            POINTER,
+            cluster=degraded(remedies.not_responding(CONF, list("456")), 1, members=members(*SEVEN, silent="456")),
+        ),
+        "one stopped": both(
+            Rank.MEMBER_FAULT,
+            "stopped on purpose",
+            f"juju run {UNITS['2']} start-service",
+            cluster=degraded(remedies.not_responding(CONF, ["2"], {"2": "hold"}), members=members(*THREE, silent="2")),
+        ),
+        "a full disk elsewhere": Condition(
+            Rank.MEMBER_FAULT,
+            app=("not HA", UNITS["2"], "is full", "24 MiB"),
+            cluster=degraded(
+                None,
+                others=(Code.MEMBER_UNHEALTHY(detail=FULL_DISK).about(UNITS["2"]),),
+                members=members(*THREE, problem=FULL_DISK),
+            ),
+        ),
+        "failed job": both(
+            Rank.WORKLOAD_FAULT,
+            "job nightly-report failed",
+            "hactl jobs",
+            cluster=degraded(Code.JOB_FAILING(detail="job nightly-report failed"), 1),
+        ),
+        "LXD error": both(
+            Rank.WORKLOAD_FAULT,
+            "cannot start machine",
+            POINTER,
+            cluster=degraded(Code.PROVIDER_FAILING(name=UNITS["1"], detail=LXD_ERROR), 1),
+        ),
+        "one member": Condition(
+            Rank.NOT_HA,
+            app=("not HA", "add units until there are three"),
+            cluster={
+                "ha": False,
+                "may-lose": 0,
+                **statuses.verdict(None, Code.TOO_FEW_MEMBERS()),
+                "members": members("voter"),
+            },
+        ),
+        "one zone": Condition(
+            Rank.ZONES,
+            app=("losing zone eu-central-1a", "use three zones"),
+            cluster={**statuses.verdict(None, Code.CRITICAL_ZONE(zones="eu-central-1a")), "members": members(*SEVEN)},
+        ),
+    }
+
+
+CLUSTER_STATES = cluster_states()
 NEARLY_FULL = {"name": "app-inventory", "size-bytes": 900 << 20, "limit-bytes": 1024 << 20}
 OTHER_CONDITIONS = {
     "lost cluster": both(
@@ -202,7 +218,7 @@ def run_hook(
 def visible(machine: Machine, message: str) -> str:
     """Return the message as `juju status` shows it on a real machine."""
     message = message.replace(str(machine.state_dir), "/var/lib/ha-controller")
-    return message if len(message) <= 120 else f"{message[:117]}..."
+    return message if len(message.encode()) <= 120 else f"{message.encode()[:117].decode(errors='replace')}..."
 
 
 @pytest.mark.parametrize("names", COMBINATIONS, ids=lambda names: ", ".join(names) or "nothing else")
@@ -260,3 +276,16 @@ def test_dropped_machines_are_visible_while_one_member_is_left(machine: Machine)
     out = run_hook(machine, CLUSTER_STATES["one member"], ("dropped",))
 
     assert has_facts(visible(machine, out.app_status.message), "keep their machines off", "hactl status", "not HA")
+
+
+@pytest.mark.parametrize("name", ["nothing else", "invalid option", "lost cluster"])
+@pytest.mark.parametrize("state_name", ["healthy", "split", "two down", "stall", "one of three down", "one member"])
+def test_rewording_changes_no_level(machine: Machine, monkeypatch: pytest.MonkeyPatch, state_name: str, name: str):
+    rewording.reword_everything(monkeypatch)
+    cluster_state = cluster_states()[state_name]
+
+    out = run_hook(machine, cluster_state, (name,) if name in OTHER_CONDITIONS else ())
+
+    expected = {"invalid option": ("blocked", cluster_state.levels[1]), "lost cluster": BLOCKED}
+    assert (out.unit_status.name, out.app_status.name) == expected.get(name, cluster_state.levels)
+    assert "blah" in out.app_status.message

@@ -7,6 +7,8 @@ import pytest
 import unit_status
 from control_socket import Status
 from dbaccessor.epoch import Epoch
+from dbaccessor.problems import status_line
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.status import Cluster, Conf, Headline, Line, Member
 
 MEMBERS = tuple(Member(controller_id=str(n), role="voter", leader=not n, answers=True) for n in range(3))
@@ -22,6 +24,7 @@ def said(controller: Line, cluster: Line | None = None) -> Status:
     return msgspec.structs.replace(SERVING, headline=Headline(controller, cluster or controller))
 
 
+# As in 0.10.0, these lines have no codes.
 LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quorum: controller 1 does not answer")
 
 
@@ -37,7 +40,7 @@ LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quoru
     ],
 )
 def test_of_node_shows_the_node_status_from_controllerd(status: Status | None, shown: ops.StatusBase):
-    assert unit_status.from_node(status) == shown
+    assert unit_status.of(*unit_status.from_node(status)) == shown
 
 
 @pytest.mark.parametrize(
@@ -54,7 +57,10 @@ def test_of_node_shows_the_node_status_from_controllerd(status: Status | None, s
     ],
 )
 def test_of_cluster_shows_the_cluster_status_from_controllerd(status: Status | None, notes: str, shown: ops.StatusBase):
-    assert unit_status.application_status(status, notes) == shown
+    assert (
+        unit_status.of(*unit_status.from_cluster(status, ()), Code.INCOMPLETE_VIEW(detail=notes) if notes else None)
+        == shown
+    )
 
 
 def test_action_results_are_flat_text_with_valid_juju_keys():
@@ -76,10 +82,9 @@ def test_action_results_without_a_cluster_give_the_reason():
 
 @pytest.mark.parametrize("count", [2, 3])
 def test_of_cluster_advises_more_units_only_if_juju_has_fewer_than_three(count: int):
-    advice = "not HA: may lose 0; add units until there are three"
-    status = replaced(said(LEADER, Line("active", f"1 voter; {advice}")), cluster=replaced(HEALTHY, advice=advice))
+    status = said(LEADER, status_line.render([Code.CLUSTER(roles="1 voter"), Code.TOO_FEW_MEMBERS()]))
 
-    message = unit_status.application_status(status, units=[f"c/{n}" for n in range(count)]).message
+    message = unit_status.of(*unit_status.from_cluster(status, [f"c/{n}" for n in range(count)])).message
 
     assert message.startswith("1 voter; not HA")
     assert ("add units" in message) == (count < 3)

@@ -81,5 +81,4 @@ def test_messages_that_a_user_of_connect_sees_do_not_say_controller():
         "authority",
         "metrics",
         "signing",
-        "status_view",
     }

@@ -19,7 +19,7 @@ from controller.domain.addresses.reporter import local_endpoints
 from controller.unit import data_loss
 from controller.unit.unix_http import Handler, Response
 from dbaccessor.member.policy import headline
-from dbaccessor.member.reporting import metrics
+from dbaccessor.member.reporting import metrics, problem_list
 from dbaccessor.member.reporting.charm_hooks import DisplayedStatus
 from dbaccessor.member.worker import Worker
 from dbaccessor.network.handshake import Outcome
@@ -97,7 +97,9 @@ class NodeRoutes:
         full_status = msgspec.structs.replace(
             status, **self._facts, headline=headline.summarize(status), address_notes=notes, api_addresses=endpoints
         )
-        return decoding.convert(plain_document(msgspec.to_builtins(self._add_data_loss(full_status))), Status)
+        full_status = self._add_data_loss(full_status)
+        full_status = msgspec.structs.replace(full_status, problems=problem_list.collect(full_status, has_hactl=True))
+        return decoding.convert(plain_document(msgspec.to_builtins(full_status)), Status)
 
     def _add_data_loss(self, status: Status) -> Status:
         """Add any loss of data to the cluster section. The headline omits it, because the charm reports it itself."""

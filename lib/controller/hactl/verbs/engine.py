@@ -14,9 +14,8 @@ from controller.hactl.output import Format, FormatOption, columns
 from controller.unit import control_client
 from controller.unit.failure import DEGRADED, HEALTHY
 from dbaccessor.cli import status_view
-from dbaccessor.support import decoding
+from dbaccessor.support import decoding, previous_texts
 
-_FAILURE_PREFIXES = ("failed:", "fatal:")
 _HEADINGS = ("WORKER", "STATE", "SINCE", "STARTS", "NOTE")
 
 
@@ -38,12 +37,13 @@ class Manifold(msgspec.Struct, frozen=True, rename="kebab"):
     state: str
     since: str = ""
     why: str = ""
+    code: str = ""
     start_count: int = 0
     report: Any = None
 
     @property
     def failed(self) -> bool:
-        return self.why.startswith(_FAILURE_PREFIXES)
+        return (self.code or previous_texts.code_of(self.why)) == "failed"
 
 
 class Plugin(msgspec.Struct, frozen=True):

@@ -33,9 +33,6 @@ ADVANCE: Final = struct.Struct("<cQQ")
 CHECK_MARK: Final = b"?"
 YES: Final = b"y"
 NO: Final = b"n"
-# A member's reason for not offering a replica starts with this text if there are too few voters.
-# Other versions match this text, so never reword it.
-TOO_FEW_VOTERS: Final = "they need 3 voters"
 
 # The shared memory consists of two 64-bit words.
 _POSITION_WORD: Final = 0

@@ -11,7 +11,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.core.leader_check import BESIDE_SECONDS, MIN_VOTERS
-from dbaccessor.client.local_reads import attachment, shared_state
+from dbaccessor.client.local_reads import attachment
 from dbaccessor.client.local_reads.connection_pool import PooledConnection
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.client.local_reads.replica_client import APPLIER_SECONDS, ReplicaClient
@@ -167,7 +167,7 @@ class Overlays:
 
 def _is_outdated(state: LocalReads, route: SessionRoute, deadline: float) -> bool:
     """Return whether `state` reports too few voters for replicas, although the leader now has enough."""
-    if not state.reason.startswith(shared_state.TOO_FEW_VOTERS):
+    if not state.lacks_voters:
         return False
     try:
         return _count_voters(route, deadline) >= MIN_VOTERS

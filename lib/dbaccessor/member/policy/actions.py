@@ -4,16 +4,24 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from dbaccessor.problems.problem import Problem
 from dbaccessor.state.identity import Epoch
 
 
 @dataclass(frozen=True)
 class Wait:
-    """Do nothing for now. The status lists this under `topic`. `remedy` is advice for the operator, or ""."""
+    """Do nothing for now. The status lists the problem under `topic`."""
 
     topic: str
-    reason: str
-    remedy: str = ""
+    problem: Problem
+
+    @property
+    def reason(self) -> str:
+        return self.problem.text
+
+    @property
+    def remedy(self) -> str:
+        return self.problem.remedy
 
 
 @dataclass(frozen=True)

@@ -7,9 +7,9 @@ hook, a member therefore starts only if all the other members respond. See docs/
 
 from __future__ import annotations
 
-from dbaccessor.member.policy import remedies
 from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.policy.situation import View
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.support import natural_order
 
@@ -30,8 +30,4 @@ def wait(view: View, identity: Identity) -> Wait | None:
         f"{view.named(i)} (responding, but without data from this epoch)" for i in missing_ids if i in responding_ids
     )
     names = ", ".join(filter(None, (silent_names, *other_names)))
-    return Wait(
-        "start",
-        f"after the reboot, this node is waiting for Juju's start hook or for a response from {names}",
-        f"start these controllers' machines; if they are permanently lost, use {remedies.for_mode(view.conf).recover}",
-    )
+    return Wait("start", Code.AFTER_REBOOT(view.conf, names=names))

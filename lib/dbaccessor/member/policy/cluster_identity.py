@@ -14,14 +14,10 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.policy.situation import Peer, View
 from dbaccessor.modes import Rule
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.identity import Epoch, Identity, controller_of
 from dbaccessor.support import natural_order
 from dbaccessor.support.majority import quorum
-
-_REMEDY = (
-    "correct the member list; if it is already correct, stop the member whose data you do not want, move its state"
-    " directory away, and start it again"
-)
 
 
 @dataclass(frozen=True)
@@ -68,8 +64,7 @@ def check_foreign_members(view: View) -> Wait | None:
 
 def foreign_data_wait(foreign: Iterable[str]) -> Wait:
     """Return a Wait that reports that these members hold the data of another cluster with the same name."""
-    member_ids = ", ".join(natural_order.sort(foreign))
-    return Wait("cluster", f"member {member_ids} has the data of another cluster with the same name", _REMEDY)
+    return Wait("cluster", Code.OTHER_CLUSTER_DATA(ids=", ".join(natural_order.sort(foreign))))
 
 
 def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait | None:
@@ -84,11 +79,7 @@ def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait 
         return None
     if view.foreign or not (unheard_ids := view.unheard & conf.others.keys()):
         return check_foreign_members(view)
-    member_ids = ", ".join(natural_order.sort(unheard_ids))
-    reason = (
-        f"this node has run alone, and will not start with a longer member list until {view.noun} {member_ids} responds"
-    )
-    return Wait("cluster", reason, "start the new members, or list them as departed until they are ready")
+    return Wait("cluster", Code.RAN_ALONE(conf, ids=", ".join(natural_order.sort(unheard_ids))))
 
 
 def may_be_stray(conf: ControllerConf, identity: Identity, nodes: Iterable[str]) -> bool:
@@ -102,17 +93,7 @@ def may_be_stray(conf: ControllerConf, identity: Identity, nodes: Iterable[str])
 
 def claim_wait(conf: ControllerConf, identity: Identity) -> Wait | None:
     """Return a Wait if this node must stay stopped, because its writes may be meant for the cluster that claimed it."""
-    if not identity.claimed_by:
-        return None
-    reason = (
-        f"this {conf.noun} started its own cluster, but {conf.noun} {identity.claimed_by} of another cluster with the"
-        " same certificate authority counts it as a member"
-    )
-    remedy = (
-        "to join that cluster, stop this member, move its state directory away, and start it with that cluster's member"
-        " list; to keep this data as a separate cluster, stop this member and use dbaccessor recover"
-    )
-    return Wait("cluster", reason, remedy)
+    return Wait("cluster", Code.CLAIMED(conf, id=identity.claimed_by)) if identity.claimed_by else None
 
 
 def joinable_peers(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wait:
@@ -124,8 +105,4 @@ def joinable_peers(conf: ControllerConf, holders: list[Peer]) -> list[Peer] | Wa
     if count >= quorum(len(conf.others)) and list(holders_per_cluster.values()).count(count) == 1:
         return [peer for peer in holders if peer.epoch is not None and peer.epoch.cluster_id == largest_id]
     member_ids = ", ".join(peer.controller_id for peer in holders)
-    return Wait(
-        "cluster",
-        f"{conf.noun} {member_ids} have the data of {len(holders_per_cluster)} clusters with the same name",
-        _REMEDY,
-    )
+    return Wait("cluster", Code.SEVERAL_CLUSTERS(conf, ids=member_ids, total=len(holders_per_cluster)))

@@ -48,6 +48,7 @@ from dbaccessor.member.policy.actions import (
 )
 from dbaccessor.member.policy.situation import Peer, Running, View
 from dbaccessor.modes import Mode, Rule
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.identity import Identity
 from dbaccessor.status import LOST_DATA
 
@@ -62,7 +63,7 @@ def _decide(view: View) -> Action:
     if conf is None:
         if view.running is not None:
             return Serve(reasons.SERVING_WITHOUT_CONF)
-        return Wait("bind-address", *reasons.no_conf(view))
+        return Wait("bind-address", Code.NO_CONF(detail=view.conf_problem, is_missing=not view.conf_problem))
     identity = view.disk.identity
     if identity is None:
         if not view.disk.has_files:
@@ -72,7 +73,7 @@ def _decide(view: View) -> Action:
         return PutAside(reasons.UNKNOWN_OWNER)
     if identity.state == "left" and identity.controller_id == conf.controller_id and _is_same_cluster(identity, conf):
         # Check this first: the checks below could discard the "left" identity, and the controller would rejoin.
-        return Wait("left", *reasons.has_left(conf, identity))
+        return Wait("left", Code.LEFT(conf, name=identity.name))
     if action := _check_data_owner(view, conf, identity):
         return action
     if view.running is not None:
@@ -108,9 +109,11 @@ def _check_data_owner(view: View, conf: ControllerConf, identity: Identity) -> A
         if identity.controller_id != conf.controller_id:
             # This controller.conf was written for another controller, so it lists this node as a peer. It is not a safe
             # basis for any decision.
-            return Wait("configuration", *reasons.conf_of_other_controller(conf, identity))
+            problem = Code.CONF_OF_OTHER_MEMBER(conf, theirs=conf.controller_id, ours=identity.controller_id)
+            return Wait("configuration", problem)
         if not _is_same_cluster(identity, conf):
-            return Wait("configuration", *reasons.conf_of_other_cluster(conf, identity))
+            problem = Code.CONF_OF_OTHER_CLUSTER(conf, theirs=conf.cluster_uuid, ours=identity.cluster_uuid)
+            return Wait("configuration", problem)
         return None
     if not _is_same_cluster(identity, conf):
         return PutAside(reasons.data_of_other_cluster(conf, identity))
@@ -129,7 +132,7 @@ def _put_aside_if_leader_exists(view: View, reason: str, identity: Identity | No
     for peer in _leaders(view):
         if identity is None or peer.epoch == identity.epoch:
             return PutAside(reason, peer.name)
-    return Wait("data", *reasons.data_kept_until_leader(view, reason))
+    return Wait("data", Code.DATA_KEPT(view.conf, detail=reason))
 
 
 def _decide_after_data_loss(view: View, conf: ControllerConf, identity: Identity) -> Forget | Wait:
@@ -137,10 +140,10 @@ def _decide_after_data_loss(view: View, conf: ControllerConf, identity: Identity
     if leaders := _leaders(view):
         return Forget(reasons.missing_data(conf, identity), leaders[0].name)
     if not conf.others:
-        return Wait(LOST_DATA, *reasons.last_member_without_data(conf, had_data=True))
+        return Wait(LOST_DATA, Code.DATA_MISSING_LAST_MEMBER(conf, cluster=conf.cluster_uuid))
     if _has_lost_every_copy(view, conf):
-        return Wait(LOST_DATA, *reasons.no_member_with_data(conf))
-    return Wait("data", *reasons.missing_data_without_leader(conf, identity))
+        return Wait(LOST_DATA, Code.DATA_MISSING_EVERYWHERE(conf))
+    return Wait("data", Code.DATA_MISSING(conf, name=identity.name))
 
 
 def _has_lost_every_copy(view: View, conf: ControllerConf) -> bool:
@@ -162,12 +165,12 @@ def _is_same_cluster(identity: Identity, conf: ControllerConf) -> bool:
 def _decide_while_stopped(view: View, conf: ControllerConf, identity: Identity) -> Action:
     """Decide for a stopped node whose data belongs to this controller and cluster."""
     if conf.local_address is None:
-        return Wait("bind-address", *remedies.no_address(conf))
+        return Wait("bind-address", remedies.no_address(conf))
     if identity.tentative is not None:
         objection = identity.tentative.objection
-        return tentative_epoch.withdrawn(objection) if objection else Inquire(tentative_epoch.ASKING)
+        return tentative_epoch.withdrawn(objection) if objection else Inquire(Code.RESTORE_ASKING().text)
     if not view.peers_asked:
-        return Wait("peers", reasons.CHECKING_EPOCH)
+        return Wait("peers", Code.CHECKING_EPOCH())
     if cluster_wait := cluster_identity.start_problem(view, conf, identity):
         return cluster_wait
     if restore_wait := tentative_epoch.wait_for_restored(view, identity):
@@ -175,7 +178,7 @@ def _decide_while_stopped(view: View, conf: ControllerConf, identity: Identity) 
     if (view.disk.damage or view.disk.copied) and (followers := _followers_of_other_leader(view, identity)):
         return PutAside(reasons.damaged_or_copied_data(view), followers[0].leader)
     if view.disk.damage:
-        return Wait("data", *reasons.damaged_data_without_leader(view))
+        return Wait("data", Code.DATA_DAMAGED(conf, detail=view.disk.damage))
     if identity.state == "joining":
         join = _decide_join(view, conf, resuming=True)
         if isinstance(join, Join):
@@ -187,7 +190,7 @@ def _decide_while_stopped(view: View, conf: ControllerConf, identity: Identity) 
     # Do not start if a later epoch exists: this node's vote could help the old epoch's voters elect a leader on
     # abandoned data. If they already have a leader, the vote makes no difference, so the node may start.
     if (epoch_problem := epochs.later_epoch(conf, identity)) and not _followers_of_other_leader(view, identity):
-        return Wait("epoch", *reasons.stopped_in_old_epoch(conf, epoch_problem))
+        return Wait("epoch", Code.OLD_EPOCH(conf, detail=epoch_problem))
     if reboot_wait := after_reboot.wait(view, identity):
         return reboot_wait
     if view.disk.copied:
@@ -206,22 +209,22 @@ def _followers_of_other_leader(view: View, identity: Identity) -> list[Peer]:
 def _decide_without_data(view: View, conf: ControllerConf) -> Action:
     """Decide for a controller that has neither an identity nor data."""
     if conf.local_address is None:
-        return Wait("bind-address", *remedies.no_address(conf))
+        return Wait("bind-address", remedies.no_address(conf))
     if not conf.cluster_uuid or not conf.bootstrap_controller:
-        return Wait("cluster-uuid", reasons.NO_CLUSTER_IDENTITY)
+        return Wait("cluster-uuid", Code.NO_CLUSTER_IDENTITY())
     if not view.peers_asked:
-        return Wait("peers", reasons.checking_cluster(conf))
+        return Wait("peers", Code.CHECKING_CLUSTER(conf))
     is_designated = conf.bootstrap_controller == conf.controller_id
     had_data = conf.cluster_uuid in view.disk.past_cluster_uuids
     if is_designated and not conf.bootstrapped and not had_data and not view.peers_with_data:
         return Bootstrap(reasons.bootstrapping(conf))
     if not conf.others:
         if conf.bootstrapped or had_data:
-            return Wait(LOST_DATA, *reasons.last_member_without_data(conf, had_data=had_data))
+            return Wait(LOST_DATA, Code.DATA_MISSING_LAST_MEMBER(conf, cluster=conf.cluster_uuid, is_new=not had_data))
         if not is_designated:
-            return Wait("join", reasons.no_bootstrap_address(conf))
+            return Wait("join", Code.NO_BOOTSTRAP_ADDRESS(name=view.named(conf.bootstrap_controller)))
     if _has_lost_every_copy(view, conf):
-        return Wait(LOST_DATA, *reasons.no_member_with_data(conf))
+        return Wait(LOST_DATA, Code.DATA_MISSING_EVERYWHERE(conf))
     return _decide_join(view, conf, resuming=False)
 
 
@@ -233,11 +236,11 @@ def _decide_join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | 
         return members
     if not members:
         return cluster_identity.check_foreign_members(view) or Wait(
-            "join", *reasons.no_member_found(view, conf, resuming=resuming)
+            "join", reasons.no_member_found(view, conf, resuming=resuming)
         )
     newest_epoch = max((p.epoch for p in members if p.epoch is not None), key=lambda e: e.number, default=None)
     if rivals := [p for p in members if epochs.rival_of(newest_epoch, p.epoch)]:
-        return Wait("epoch", *reasons.rival_epochs(conf, newest_epoch, rivals[0]))
+        return Wait("epoch", Code.RIVAL_EPOCHS_TO_JOIN(conf, one=newest_epoch, other=rivals[0].epoch))
     # A new member that adopted the epoch of a permanently stopping cluster would wait for that cluster forever.
     avoids_stopping = conf.has_rule(Rule.AVOID_STOPPING_MEMBERS) and not resuming
     stopping = {p.name for p in members if p.retiring} if avoids_stopping else set()
@@ -245,7 +248,7 @@ def _decide_join(view: View, conf: ControllerConf, *, resuming: bool) -> Join | 
         is_in_newest_epoch = peer.epoch is not None and peer.epoch == newest_epoch
         if peer.leader and is_in_newest_epoch and not stopping & {peer.name, peer.leader}:
             return Join(peer.leader, reasons.joining(conf, peer.leader, resuming=resuming))
-    return Wait("join", *reasons.no_leader_to_join(view, conf, members))
+    return Wait("join", reasons.no_leader_to_join(view, conf, members))
 
 
 def _decide_while_running(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Action:
@@ -254,7 +257,7 @@ def _decide_while_running(view: View, conf: ControllerConf, identity: Identity, 
         return _decide_join(view, conf, resuming=True)
     if running.removed_by:
         if conf.controller_id in conf.departed or conf.local_address is None:
-            return Wait("removed", *reasons.removed(conf, identity))
+            return Wait("removed", Code.REMOVED(conf, name=identity.name))
         return PutAside(reasons.removed_but_listed(conf, identity), running.removed_by)
     if running.out_of_reach and (followers := _followers_of_other_leader(view, identity)):
         leader = followers[0].leader
@@ -264,13 +267,13 @@ def _decide_while_running(view: View, conf: ControllerConf, identity: Identity, 
     if running.leader:
         notice = epochs.rival_notice(view, identity) or cluster_identity.check_foreign_members(view)
         if notice is None and (epoch_problem := epochs.later_epoch(conf, identity)):
-            notice = Wait("epoch", *reasons.serving_in_old_epoch(conf, epoch_problem))
+            notice = Wait("epoch", Code.SERVING_OLD_EPOCH(conf, detail=epoch_problem))
         return Serve(reasons.serving(identity, running.leader), notice)
     if running.silent_seconds < view.hold_seconds:
         # An unresponsive node may just be busy: a snapshot of 1,000 databases blocks libdqlite for two seconds.
-        return Serve(single_member.ELECTION if running.answers else reasons.node_busy(conf))
+        return Serve(Code.ELECTION().text if running.answers else reasons.node_busy(conf))
     if not running.answers:
-        return Wait("node", *reasons.node_not_responding(conf))
+        return Wait("node", Code.NODE_NOT_RESPONDING(conf))
     return single_member.decide(view, conf, identity, running)
 
 

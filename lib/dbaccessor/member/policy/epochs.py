@@ -7,6 +7,7 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.member.policy import remedies
 from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.policy.situation import View
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.identity import Epoch, Identity
 
 
@@ -34,11 +35,8 @@ def rival_notice(view: View, identity: Identity) -> Wait | None:
     """Return a Wait if any peer is in a rival epoch: the cluster has split, and an operator must choose one side."""
     for peer in view.peers_with_data:
         if rival_of(identity.epoch, peer.epoch):
-            return Wait(
-                "epoch",
-                f"{view.named(peer.controller_id)} and this one are in rival epochs {peer.epoch} and {identity.epoch}",
-                f"choose which data to keep with {remedies.for_mode(view.conf).recover}",
-            )
+            name = view.named(peer.controller_id)
+            return Wait("epoch", Code.RIVAL_EPOCH(view.conf, name=name, theirs=peer.epoch, ours=identity.epoch))
     return None
 
 
@@ -46,5 +44,5 @@ def silent_rival_notice(view: View, identity: Identity) -> Wait | None:
     """Return a Wait if a peer was recently in a rival epoch. A few missed responses do not end a split."""
     for peer in view.peers:
         if rival_of(identity.epoch, peer.last_epoch) and (peer.silent_seconds or 0) < timing.ABSENT_SECONDS:
-            return Wait("epoch", *remedies.split(view.conf, [peer.controller_id]))
+            return Wait("epoch", remedies.split(view.conf, [peer.controller_id]))
     return None

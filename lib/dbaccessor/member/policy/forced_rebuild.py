@@ -13,6 +13,7 @@ from dbaccessor.member.policy import remedies
 from dbaccessor.member.policy.actions import Reconfigure
 from dbaccessor.member.policy.epochs import later_epoch, newer_epoch, rival_notice
 from dbaccessor.member.policy.situation import Peer, Running, View
+from dbaccessor.problems import phrases
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.support import natural_order
 
@@ -24,7 +25,7 @@ def plan(view: View, voters: frozenset[str], *, force: bool) -> Reconfigure | st
     """
     identity = view.disk.identity
     running = view.running
-    advice = remedies.for_mode(view.conf)
+    advice = phrases.for_mode(view.conf)
     if identity is None or identity.state != "member" or identity.superseded is not None:
         return "this node is not a member of a cluster: choose one that is"
     if running is None or not running.answers:
@@ -71,7 +72,7 @@ def remedy(view: View, identity: Identity, running: Running, *, is_voter: bool) 
     nodes.sort(key=lambda node: natural_order.key(node.controller_id))
     newest = max(nodes, key=lambda node: (node.last, _can_rebuild(node)))
     if newest.last == NO_ENTRY:
-        return f"use {remedies.for_mode(view.conf).recover} with a copy of another member's data, or restore a backup"
+        return f"use {phrases.for_mode(view.conf).recover} with a copy of another member's data, or restore a backup"
     return remedies.continue_with(view.conf, newest.controller_id, can_rebuild=_can_rebuild(newest))
 
 
@@ -107,7 +108,7 @@ def _check_is_voter(view: View, identity: Identity, running: Running, voters: fr
 
 def _check_log_is_newest(view: View, identity: Identity, running: Running) -> str | None:
     """Return a refusal if any member may have a newer log, even if its node is stopped."""
-    advice = remedies.for_mode(view.conf)
+    advice = phrases.for_mode(view.conf)
     same_epoch = [p for p in view.peers_with_data if p.epoch == identity.epoch and p.superseded is None]
     for peer in same_epoch:
         if peer.last.index or peer.empty:
@@ -158,7 +159,7 @@ def _check_silent_voters(view: View, identity: Identity, voters: frozenset[str])
     silent_ids = natural_order.sort(i for i in others if not view.peer(i).answers)
     if not silent_ids or len(silent_ids) < quorum.quorum(len(voters) - 1):
         return None
-    advice = remedies.for_mode(view.conf)
+    advice = phrases.for_mode(view.conf)
     if len(silent_ids) == 1:
         return (
             f"{view.named(silent_ids[0])} is not responding and may have continued alone: revive it or, if you are sure"

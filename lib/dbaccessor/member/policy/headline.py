@@ -1,125 +1,83 @@
-"""Summarizes this controller and its cluster, in one line each, for `juju status`, `hactl status` and the log. Pure.
-
-The charm shows the lines verbatim. Juju cuts a long line short, so the most serious problem comes first, followed by
-its remedy. No line contains a number that changes often, because controllerd triggers a charm hook whenever a line
-changes (`dbaccessor.member.reporting.charm_hooks`).
-"""
+"""Chooses what `juju status` shows about this controller and about its cluster. Pure."""
 
 from __future__ import annotations
 
 from collections import Counter
 from typing import Final
 
-from dbaccessor.member.policy import remedies, unsupported_peers
-from dbaccessor.status import (
-    GROWING,
-    JOB_ADVICE,
-    LOST_DATA,
-    NOT_HA,
-    PROVIDER_ADVICE,
-    UNSETTLED,
-    Cluster,
-    Headline,
-    Line,
-    Status,
-    without_node_ids,
-)
-from dbaccessor.support import status_line
+from dbaccessor.member.policy import remedies
+from dbaccessor.problems import status_line
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem, Seriousness
+from dbaccessor.status import LOST_DATA, NOT_HA, Cluster, Headline, Status, without_node_ids
 
-# These waits need an operator, so the unit is "blocked" even if it appears to be serving.
-_BLOCKING: Final = ("disk", "listen", LOST_DATA, unsupported_peers.TOPIC)
 _ROLES: Final = ("voter", "stand-by", "spare")
-_POINTER: Final = "see `hactl status`"
 
 
 def summarize(status: Status) -> Headline:
     """Return the controller's line and the cluster's line for this status."""
-    local = _describe_controller(status)
+    local = status_line.render(_describe_controller(status))
     cluster = status.cluster
     if cluster is None and not any(wait.for_ == LOST_DATA for wait in status.waits):
         # Only Juju's leader unit shows the second line, and it may be a new unit in a cluster that is already serving.
-        return Headline(local, Line("waiting", "the leader unit has not joined the cluster yet; see the units' status"))
-    if cluster is None or not _is_serving(status) or any(wait.for_ == "listen" for wait in status.waits):
+        return Headline(local, status_line.render([Code.LEADER_UNIT_NOT_JOINED()]))
+    if cluster is None or not status.serves or any(wait.for_ == "listen" for wait in status.waits):
         return Headline(local, local)  # This controller cannot assess the cluster, so repeat its own line.
-    if cluster.problem == remedies.REMOVED_VOTERS:
-        blocked = Line("blocked", _fit(_describe_problem(cluster)))
+    if cluster.has(Code.REMOVED_VOTERS):
+        blocked = status_line.render(cluster.problems)
         return Headline(local if local.level == "blocked" else blocked, blocked)
-    return Headline(local, Line("active", _describe_cluster(status, cluster)))
+    return Headline(local, status_line.render(p.replace(level="active") for p in _describe_cluster(status, cluster)))
 
 
-def _is_serving(status: Status) -> bool:
-    return status.state == "serving" and status.cluster is not None and status.cluster.leader is not None
-
-
-def _describe_controller(status: Status) -> Line:
+def _describe_controller(status: Status) -> list[Problem]:
     cluster = status.cluster
-    waits = status.waits
-    notes = [_join(wait.reason, wait.remedy) for wait in waits]
-    is_blocked = bool(waits) and waits[0].for_ in _BLOCKING
-    if cluster is None or not _is_serving(status):
-        if cluster is not None and cluster.health == "no-quorum" and cluster.problem:
-            return Line("blocked" if cluster.advice else "waiting", _fit(_describe_problem(cluster)))
-        conf_problems = [status.conf.problem] if status.conf.problem else []
-        candidates = [*conf_problems, *notes, status.reason, f"controllerd is {status.state}"]
-        text = without_node_ids(next(filter(None, candidates)), units=cluster.units if cluster is not None else {})
-        return Line("blocked" if is_blocked else "waiting", _fit(text))
+    waits = [wait.problem for wait in status.waits[:1]]
+    # The wait for a leader outlasts an outage for a moment, so only the cluster's health shows that there is one.
+    is_blocked = any(wait.level == "blocked" and wait.seriousness != Seriousness.OUTAGE for wait in waits)
+    if cluster is None or not status.serves:
+        if cluster is not None and cluster.health == "no-quorum" and cluster.problems:
+            return list(cluster.problems)
+        state = Code.STATE(detail=status.reason) if status.reason else Code.DAEMON_STATE(state=status.state)
+        cause = Code.CONF_REJECTED(detail=status.conf.problem) if status.conf.problem else waits[0] if waits else state
+        message = without_node_ids(status.conf.problem or str(cause), units=cluster.units if cluster else {})
+        if cluster is not None and cluster.problem:
+            cause = cause.as_outage()
+        return [cause.replace(level="blocked" if is_blocked else "waiting", message=message)]
     if is_blocked:
-        return Line("blocked", _fit(notes[0]))
+        return waits
     workers = status.workers
-    if cluster.stall is not None and (workers.problem or not workers.ready):  # The stall is the likely cause.
-        return Line("blocked" if workers.problem else "waiting", _describe_problem(cluster))
-    if workers.problem:
-        return Line("blocked", _fit(_join(workers.problem, "see `hactl engine`")))
-    if not workers.ready:
-        return Line("waiting", "the workers are opening their databases")
-    return Line("active", _describe_serving_member(cluster, *notes[:1], workers.note or ""))
-
-
-def _describe_problem(cluster: Cluster) -> str:
-    """Return the cluster's problem and its remedy. Silent units are named only once, to save room."""
-    names, _, _ = cluster.problem.removeprefix("no quorum: ").partition(" not responding")
-    names, _, verb = names.rpartition(" ")
-    advice = cluster.advice.replace(f"revive {names}, or", f"revive {'it' if verb == 'is' else 'them'}, or")
-    return _join(cluster.problem, advice)
-
-
-def _describe_serving_member(cluster: Cluster, *notes: str) -> str:
+    if workers.problem or not workers.ready:
+        cause = Code.WORKER_FAILING(detail=workers.problem) if workers.problem else Code.WORKERS_OPENING()
+        # A stall is the likely cause.
+        return [cluster.problems[0].replace(level=cause.level) if cluster.has(Code.STALL) else cause]
     members = cluster.members
     local = next((m for m in members if m.here), None)
     role = "member" if local is None else "leader" if local.leader else local.role
-    summary = f"{role}, {sum(m.answers for m in members)}/{len(members)} nodes"
-    if cluster.stall is not None:
-        return _join(_describe_problem(cluster), summary, *notes)
+    summary = Code.MEMBER(role=role, responding=sum(m.answers for m in members), total=len(members))
     # The application status reports these too, but it is out of date while Juju's leader unit is down or leaving.
-    problem = _describe_problem(cluster) if cluster.problem or cluster.advice == GROWING else ""
-    facts = list(dict.fromkeys(filter(None, [problem, *notes])))
-    return _join(summary, *(_fit(fact, len(f"{summary}; ")) for fact in facts[:1]), *facts[1:])
+    shared = cluster.problems if cluster.problem or cluster.has(Code.GROWING) else ()
+    notes = [wait.replace(seriousness=Seriousness.NOTE.value) for wait in waits]
+    notes += [Code.WORKER_NOTE(detail=workers.note)] if workers.note else []
+    return [problem.replace(level="active") for problem in (summary, *shared, *notes)]
 
 
-def _describe_cluster(status: Status, cluster: Cluster) -> str:
+def _describe_cluster(status: Status, cluster: Cluster) -> list[Problem]:
     counts = Counter(member.role for member in cluster.members)
     roles = ", ".join(f"{n} {role}{'' if n == 1 else 's'}" for role in _ROLES if (n := counts[role]))
-    margin = f"may lose {cluster.may_lose}" if cluster.ha else ""
-    full = _fit(_join(*remedies.nearly_full(status.nearly_full))) if status.nearly_full else ""
-    dropped = f"dropped {', '.join(cluster.dropped)}: keep their machines off; {_POINTER}" if cluster.dropped else ""
-    if cluster.stall is not None:  # Add no pointer, which would push the leader's name out of `juju status`.
-        return _join(f"{cluster.health}: {_describe_problem(cluster)}", full, dropped)
-    not_ha = "" if cluster.ha or cluster.advice.startswith(NOT_HA) else "not HA"
-    # Members that are only joining or changing roles are not a fault. The advice describes them.
-    has_fault = cluster.problem or any(member.problem not in ("", UNSETTLED) for member in cluster.members)
-    if cluster.health != "healthy" and has_fault:
-        fault = _fit(_join(not_ha, f"{cluster.health}: {_describe_problem(cluster)}"))
-        if cluster.advice in (JOB_ADVICE, PROVIDER_ADVICE):  # The database itself is healthy.
-            return _join(full, fault, dropped, roles, margin)
-        return _join(fault, full, dropped, roles, margin)
-    if cluster.ha:
-        return _join(full, roles, margin, dropped, cluster.advice)
-    return _join(full, dropped, roles, not_ha, cluster.advice)
-
-
-def _fit(text: str, used: int = 0) -> str:
-    return status_line.with_pointer(text, _POINTER, used)
-
-
-def _join(*parts: str) -> str:
-    return "; ".join(filter(None, parts))
+    problems = status_line.order(cluster.problems)
+    # Members that are only joining or changing roles are not a fault.
+    first_rank = problems[0].seriousness if problems else Seriousness.NOTE.value
+    if first_rank != Seriousness.NOTE:
+        problems[0] = problems[0].about(cluster.health)
+    if not cluster.ha and not cluster.has(Code.STALL, *NOT_HA):
+        problems.insert(0, Code.NO_MARGIN().replace(seriousness=first_rank))
+    if not cluster.has(Code.STALL):
+        problems.append(Code.CLUSTER(roles=roles, margin=cluster.may_lose if cluster.ha else 0))
+    if status.nearly_full:
+        problems.append(remedies.nearly_full(status.nearly_full))
+    if cluster.dropped:
+        dropped = Code.DROPPED(ids=", ".join(cluster.dropped))
+        # Once the cluster has recovered its fault tolerance, that is the first thing to report.
+        is_recovered = cluster.ha and first_rank == Seriousness.NOTE
+        problems.insert(0, dropped.replace(seriousness=first_rank) if is_recovered else dropped)
+    return problems

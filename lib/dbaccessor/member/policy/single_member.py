@@ -2,29 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
 from dbaccessor.member.policy import cluster_identity, epochs, forced_rebuild, remedies, witnesses
 from dbaccessor.member.policy.actions import Reconfigure, Wait
 from dbaccessor.member.policy.situation import Peer, Running, View
 from dbaccessor.modes import Rule
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.identity import Identity, controller_of
 from dbaccessor.support import natural_order
 
-ELECTION: Final = "no leader; an election may be in progress"
 # Allow an election this many times `hold_seconds` before raft counts as stuck. After a partition, several elections can
 # fail in a row.
 _ELECTION_HOLD_TIMES = 4
 
 
 def decide(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Reconfigure | Wait:
-    """Return Reconfigure if this node may become the only member, or else a Wait for the first unmet condition.
-
-    The reason never includes a duration, because every change to its text triggers a charm hook
-    (`member.policy.headline`).
-    """
+    """Return Reconfigure if this node may become the only member, or else a Wait for the first unmet condition."""
     others = tuple(n for n in view.members if controller_of(n) != identity.controller_id)
     if reason := _explain_sole_voter(view, conf, identity, running):
         return Reconfigure(others, f"no leader; {reason}")
@@ -38,8 +32,7 @@ def decide(view: View, conf: ControllerConf, identity: Identity, running: Runnin
     if wait is not None:
         return wait
     if not others:
-        remedy = f"check the log and restart {remedies.for_mode(conf).process}"
-        return Wait("leader", "no leader, although this node is the only member", remedy)
+        return Wait("leader", Code.NO_LEADER_ALONE(conf))
     reason = f"generation {conf.generation} lists only this {view.noun}; {', '.join(others)} silent for the hold time"
     return Reconfigure(others, f"no leader; {reason}")
 
@@ -91,7 +84,7 @@ def _check_leader_or_rival(view: View, identity: Identity) -> Wait | None:
     """Return a Wait if any peer follows a leader, or is in a rival epoch."""
     for peer in view.peers_with_data:
         if peer.leader:
-            return Wait("leader", f"no leader here, but {view.named(peer.controller_id)} is following {peer.leader}")
+            return Wait("leader", Code.NO_LEADER_HERE(name=view.named(peer.controller_id), leader=peer.leader))
     return epochs.rival_notice(view, identity)
 
 
@@ -100,7 +93,7 @@ def _check_election(view: View, identity: Identity, running: Running) -> Wait | 
     others = {controller_of(name) for name in view.members} - {identity.controller_id}
     running_ids = {peer.controller_id for peer in view.peers_with_data if peer.running and peer.epoch == identity.epoch}
     is_recent = running.silent_seconds < _ELECTION_HOLD_TIMES * view.hold_seconds
-    return Wait("leader", ELECTION) if is_recent and others and others <= running_ids else None
+    return Wait("leader", Code.ELECTION()) if is_recent and others and others <= running_ids else None
 
 
 def _check_configuration(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Wait | None:
@@ -109,8 +102,7 @@ def _check_configuration(view: View, conf: ControllerConf, identity: Identity, r
     The file must assign this controller an address, be newer than the last join, and list no peer that may have data.
     """
     if conf.local_address is None:
-        remedy = remedies.no_address(conf)[1]
-        return Wait("leader", f"no leader, and the configuration does not assign this {view.noun} an address", remedy)
+        return Wait("leader", Code.NO_LEADER_NO_ADDRESS(conf, advice=remedies.no_address(conf).remedy))
     listed_ids = {*conf.others, *conf.db_unresolved, *_members_not_departed(view, conf)} - {conf.controller_id}
     if not all(witnesses.has_no_entries(view.peer(i), view) for i in listed_ids):
         if cluster_wait := cluster_identity.check_foreign_members(view):
@@ -119,37 +111,34 @@ def _check_configuration(view: View, conf: ControllerConf, identity: Identity, r
         polled_ids = listed_ids | {p.controller_id for p in view.peers} - set(conf.departed)
         silent_ids = [i for i in polled_ids if not view.peer(i).answers]
         if not silent_ids and (doubt := witnesses.describe_unproven_peers(view, listed_ids)):
-            return Wait("leader", f"no quorum: {doubt}", witnesses.REMEDY)
+            return Wait("leader", Code.NO_QUORUM_EMPTY_MEMBER(detail=doubt))
         if not silent_ids and any(
             view.peer(i).unchanged_seconds < _ELECTION_HOLD_TIMES * view.hold_seconds for i in listed_ids
         ):
-            return Wait("leader", ELECTION)  # A peer has just returned, and needs time to start its node and to vote.
+            return Wait(
+                "leader", Code.ELECTION()
+            )  # A peer has just returned, and needs time to start its node and to vote.
         if not silent_ids:
             return _check_replaced_data(view, conf) or _advise_repair(view, conf, identity, running)
         members = [controller_of(name) for name in view.members]
         rebooting_ids = [i for i in silent_ids if remedies.may_be_rebooting(conf, view.peer(i).unchanged_seconds)]
         absences = {i: view.peer(i).absence for i in silent_ids}
-        return Wait("leader", *remedies.no_quorum(conf, silent_ids, members, absences, rebooting_ids))
+        return Wait("leader", remedies.no_quorum(conf, silent_ids, members, absences, rebooting_ids))
     # Require a configuration newer than the last join, because an older one might omit the controller that joined. The
     # same generation is acceptable if it lists every controller that joined in it: they have no data, as checked above.
     lists_all_joiners = bool(view.recorded_by) and set(view.recorded_by) <= conf.others.keys()
     if conf.generation < (view.recorded_generation if lists_all_joiners else view.recorded_generation + 1):
         return Wait(
-            "leader",
-            f"no leader; the configuration (generation {conf.generation}) is not newer than the last join"
-            f" (generation {view.recorded_generation})",
-            remedies.for_mode(conf).newer_conf,
+            "leader", Code.NO_LEADER_OLD_CONF(conf, generation=conf.generation, joined=view.recorded_generation)
         )
     return None
 
 
 def _advise_repair(view: View, conf: ControllerConf, identity: Identity, running: Running) -> Wait:
     """Return the Wait for a cluster that has no quorum although no remaining controller is silent."""
-    remedy = forced_rebuild.remedy(view, identity, running, is_voter=running.role == "voter")
-    if stopped := view.named(*(p.controller_id for p in view.peers_with_data if not p.running)):
-        status = remedies.for_mode(conf).status
-        remedy = f"run {status} on {stopped} and fix what it reports; as a last resort, which can lose writes, {remedy}"
-    return Wait("leader", f"no quorum, although every remaining {view.noun} is responding", remedy)
+    repair = forced_rebuild.remedy(view, identity, running, is_voter=running.role == "voter")
+    stopped = view.named(*(p.controller_id for p in view.peers_with_data if not p.running))
+    return Wait("leader", Code.NO_QUORUM_ALL_RESPONDING(conf, stopped=stopped, repair=repair))
 
 
 def _check_replaced_data(view: View, conf: ControllerConf) -> Wait | None:
@@ -164,12 +153,8 @@ def _check_replaced_data(view: View, conf: ControllerConf) -> Wait | None:
     replaced_ids = [n.controller_id for n in nodes if n.controller_id in listed_ids and n.name not in newest.members]
     if not replaced_ids:
         return None
-    return Wait(
-        "leader",
-        f"no quorum: the data on {view.named(*replaced_ids)} predates a rejoin under a new identity",
-        f"put the newer data back; if it is lost, stop {view.named(*replaced_ids)} and rebuild the cluster on"
-        f" {view.named(newest.controller_id)} with {remedies.for_mode(conf).force}, which can lose writes",
-    )
+    names = view.named(*replaced_ids)
+    return Wait("leader", Code.NO_QUORUM_OLD_DISKS(conf, names=names, newest=view.named(newest.controller_id)))
 
 
 def _members_not_departed(view: View, conf: ControllerConf) -> set[str]:
@@ -191,25 +176,18 @@ def _check_members_silent(view: View, others: tuple[str, ...]) -> Wait | None:
     for name in others:
         peer = view.peer(controller_of(name))
         if peer.answers and not witnesses.shows_no_entries(peer) and peer.superseded is None:
-            return Wait(
-                "leader",
-                f"no leader; {view.named(peer.controller_id)} was removed but is still responding with this cluster's"
-                " data",
-                f"stop {remedies.for_mode(view.conf).process} on {view.named(peer.controller_id)}",
-            )
+            return Wait("leader", Code.NO_LEADER_REMOVED_RUNNING(view.conf, name=view.named(peer.controller_id)))
         if not peer.answers and peer.silent_seconds is None:
-            remedy = f"if this persists, use {remedies.for_mode(view.conf).recover}"
-            return Wait("leader", f"no leader; member {name} could not be contacted yet", remedy)
+            return Wait("leader", Code.NO_LEADER_NOT_CONTACTED(view.conf, name=name))
         if not peer.answers and (peer.silent_seconds or 0.0) < view.hold_seconds:
-            return Wait("leader", f"no leader; member {name} has not been silent for long enough")
+            return Wait("leader", Code.NO_LEADER_HOLDING(name=name))
     return None
 
 
 def _check_log_is_newest(conf: ControllerConf, identity: Identity, running: Running) -> Wait | None:
     """Return a Wait if anything suggests that this node's log is not the newest (precondition 3)."""
     problem = _explain_outdated_log(conf, identity, running)
-    remedy = f"compare the members' data with {remedies.for_mode(conf).recover}"
-    return Wait("leader", f"no leader; {problem}", remedy) if problem else None
+    return Wait("leader", Code.NO_LEADER_OUTDATED_LOG(conf, detail=problem)) if problem else None
 
 
 def _explain_outdated_log(conf: ControllerConf, identity: Identity, running: Running) -> str | None:

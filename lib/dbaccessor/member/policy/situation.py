@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.raft.disk_log import NO_ENTRY, LastEntry
 from dbaccessor.member.policy import remedies
+from dbaccessor.problems import phrases
 from dbaccessor.state.identity import Epoch, Identity
 
 
@@ -139,7 +140,7 @@ class View:
     @property
     def noun(self) -> str:
         """Return the term for a member in this mode, for use in messages."""
-        return remedies.for_mode(self.conf).noun
+        return phrases.for_mode(self.conf).noun
 
     def named(self, *controller_ids: str) -> str:
         """Format these controllers for use in a message."""

@@ -16,11 +16,11 @@ from dataclasses import dataclass
 from dbaccessor.member.policy import cluster_identity, epochs
 from dbaccessor.member.policy.actions import PutAside, Supersede, Wait
 from dbaccessor.member.policy.situation import View
-from dbaccessor.state.identity import KEEP_OTHERS, Epoch, Identity, withdrawal
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.state.identity import Epoch, Identity
 from dbaccessor.support import natural_order
 
 TOPIC = "restore"
-ASKING = "asking the other members whether they are still serving, before the restored data replaces theirs"
 
 
 @dataclass(frozen=True)
@@ -63,21 +63,19 @@ def judge(identity: Identity, others: Sequence[RespondingMember], doubt: str | N
         return Withdraw(objection)
     for other in others:
         if other.is_tentative:
-            reason = f"member {other.controller_id} was also restored and has not yielded yet"
-            return Wait(TOPIC, reason, "if this persists, see its status")
+            return Wait(TOPIC, Code.RESTORE_CONTESTED(id=other.controller_id))
         if other.is_foreign and other.has_leader:
-            reason = f"member {other.controller_id} is already serving another cluster with the same name"
-            return Wait("cluster", reason, f"{KEEP_OTHERS}; or correct the member list")
+            return Wait("cluster", Code.OTHER_CLUSTER_SERVING(id=other.controller_id))
         if other.is_foreign:
             return cluster_identity.foreign_data_wait([other.controller_id])
     if doubt is not None:
-        return Wait(TOPIC, doubt, "fix that, or repeat the restore or recovery with --force")
+        return Wait(TOPIC, Code.RESTORE_IN_DOUBT(detail=doubt))
     return Announce()
 
 
 def withdrawn(objection: str) -> Wait:
     """Return the Wait for a member that has withdrawn its epoch because of `objection`."""
-    return Wait(TOPIC, *withdrawal(objection))
+    return Wait(TOPIC, Code.RESTORE_WITHDRAWN(detail=objection))
 
 
 def wait_for_restored(view: View, identity: Identity) -> Wait | None:
@@ -91,8 +89,7 @@ def wait_for_restored(view: View, identity: Identity) -> Wait | None:
     for peer in view.peers_with_data:
         epoch = peer.tentative_epoch
         if epoch is not None and epoch.cluster_id == identity.epoch.cluster_id and epoch.number > identity.epoch.number:
-            reason = f"{view.named(peer.controller_id)} has restored data and is still checking with the other members"
-            return Wait(TOPIC, reason, "if this persists, see its status; to keep this member's data, stop that one")
+            return Wait(TOPIC, Code.RESTORE_ELSEWHERE(name=view.named(peer.controller_id)))
     return None
 
 

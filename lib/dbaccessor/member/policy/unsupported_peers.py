@@ -10,11 +10,8 @@ import dataclasses
 
 from dbaccessor.member.policy.actions import Action, Serve, Supersede, Wait
 from dbaccessor.member.policy.situation import View
-from dbaccessor.modes import Mode
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.identity import controller_of
-from dbaccessor.support import compatible_versions
-
-TOPIC = "version"
 
 
 def restrict(view: View, action: Action) -> Action:
@@ -34,6 +31,6 @@ def _find_wait(view: View) -> Wait | None:
     member_ids = {*conf.others, *map(controller_of, view.members)} - set(conf.departed)
     for peer in view.peers_with_data:
         if peer.version_problem and peer.controller_id in member_ids:
-            remedy = compatible_versions.CHARM_REMEDY if conf.mode is Mode.CHARM else compatible_versions.REMEDY
-            return Wait(TOPIC, f"{view.named(peer.controller_id)} {peer.version_problem}", remedy)
+            name = view.named(peer.controller_id)
+            return Wait("version", Code.UNSUPPORTED_VERSION(conf, name=name, detail=peer.version_problem))
     return None

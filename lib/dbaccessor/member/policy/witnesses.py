@@ -13,11 +13,6 @@ from dbaccessor.member.policy.situation import Peer, View
 from dbaccessor.modes import Rule
 from dbaccessor.support import natural_order
 
-REMEDY = (
-    "mount its disk or put its data back, then restart it; if the data is permanently lost, restart this member with"
-    " the lost members marked as departed, then list them again"
-)
-
 
 def shows_no_entries(peer: Peer) -> bool:
     """Return whether `peer` is responding, and reports an empty log or none of this cluster's data."""

@@ -12,15 +12,11 @@ from typing import Final, NamedTuple
 from dbaccessor.network.handshake import PURPOSES, Answer, Hello, newer_epoch
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import controller_of, node_name
-from dbaccessor.support import compatible_versions
-
-# Other versions match these two texts to decide whether a node may give up its data, so never reword them.
-_DEPARTED = "has departed for good"
-_RETIRED = "the authority that signed the certificate of"
+from dbaccessor.support import compatible_versions, previous_texts
 
 
 class Refusal(NamedTuple):
-    """Why a caller is refused: a one-word label for the metrics, and a sentence."""
+    """Why a caller is refused: a one-word label for the metrics and for `Answer.code`, and a sentence."""
 
     label: str
     reason: str
@@ -95,13 +91,13 @@ def check_departed(hello: Hello, own: Answer, peer: Peer, departed: Collection[s
     if (is_member or is_leader) and not is_joining:
         return None
     if peer.controller_id in departed:
-        return Refusal("lost", f"member {peer.controller_id} {_DEPARTED}")
-    return Refusal("lost", f"{_RETIRED} {peer} was replaced")
+        return Refusal("lost", f"member {peer.controller_id} {previous_texts.DEPARTED}")
+    return Refusal("lost", f"{previous_texts.RETIRED} {peer} was replaced")
 
 
 def is_expelled(controller_id: str, answer: Answer) -> bool:
     """Return whether `answer` is a leader's refusal of a controller that has left and is no longer a member."""
-    has_left = answer.reason.endswith(_DEPARTED) or answer.reason.startswith(_RETIRED)
+    has_left = (answer.code or previous_texts.code_of(answer.reason)) == "lost"
     return has_left and answer.leading and all(controller_of(m.name) != controller_id for m in answer.members)
 
 

@@ -11,11 +11,11 @@ from dbaccessor import errors
 from dbaccessor.conf import ControllerConf
 from dbaccessor.network import lookup
 from dbaccessor.network.lookup import family
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.support.text import host_port
 
 # A member notices within this time that its own host name resolves to a different IP address.
 _OWN_NAME_SECONDS = 1.0
-_USE_LISTEN = "correct the name, or set `listen` to 0.0.0.0; the member retries automatically"
 
 
 class CannotListen(OSError):
@@ -23,25 +23,22 @@ class CannotListen(OSError):
 
     def __init__(self, ip: str, port: int, error: OSError) -> None:
         self.cause = error.strerror or str(error)
-        if error.errno == errno.EADDRNOTAVAIL:
-            super().__init__(f"the address {ip} is not on this machine")
-            self.remedy = (
-                "reassign the address to this machine; a new address is only used once it is in the configuration"
-            )
-        else:
-            super().__init__(f"cannot listen on {ip} port {port}: {self.cause}")
-            self.remedy = (
-                "check this machine's addresses and what else is using this port; the member retries automatically"
-            )
+        code = Code.ADDRESS_LOST if error.errno == errno.EADDRNOTAVAIL else Code.CANNOT_LISTEN
+        self.problem = code(ip=ip, port=port, detail=self.cause)
+        super().__init__(self.problem.text)
+
+    @property
+    def remedy(self) -> str:
+        return self.problem.remedy
 
 
 class UnusableName(CannotListen):
     """The host name does not resolve to an address that the other members could reach. DNS may still change."""
 
-    def __init__(self, cause: str, remedy: str) -> None:
-        OSError.__init__(self, f"this member cannot listen: {cause}")
+    def __init__(self, cause: str, code: Code = Code.NAME_UNUSABLE) -> None:
         self.cause = cause
-        self.remedy = remedy
+        self.problem = code(detail=cause)
+        OSError.__init__(self, self.problem.text)
 
 
 def local_ips(address: str, *, local_only: bool) -> list[str]:
@@ -52,11 +49,11 @@ def local_ips(address: str, *, local_only: bool) -> list[str]:
     try:
         ips = sorted(endpoint.ip for endpoint in lookup.recent(address, 0, _OWN_NAME_SECONDS, local_only=local_only))
     except lookup.NeedsTls as error:
-        raise UnusableName(str(error), "give the members a secret") from error
+        raise UnusableName(str(error), Code.NAME_NEEDS_TLS) from error
     except lookup.Unresolved as error:
-        raise UnusableName(str(error), _USE_LISTEN) from error
+        raise UnusableName(str(error)) from error
     if not (own_ips := [ip for ip in ips if _is_own(ip)]):
-        raise UnusableName(f"{parsed.host} resolves to {', '.join(ips)}, which is not on this machine", _USE_LISTEN)
+        raise UnusableName(f"{parsed.host} resolves to {', '.join(ips)}, which is not on this machine")
     return own_ips
 
 
@@ -73,7 +70,7 @@ def check_reachable(address: str, ips: Iterable[str], others: Iterable[str]) -> 
             ]
     if is_remote and all(is_remote):
         cause = f"{parsed.host} resolves to a loopback address here, but the other members are on other machines"
-        raise UnusableName(cause, "correct /etc/hosts, or set `listen` to 0.0.0.0")
+        raise UnusableName(cause, Code.NAME_IS_LOOPBACK)
 
 
 def loopback_problem(

@@ -382,8 +382,9 @@ class Proxy:
         if hello.entry and answer.running:
             entry = await asyncio.to_thread(log_comparison.find, self._data_dir, hello.entry)
             answer = msgspec.structs.replace(answer, entry=entry)
-        reason = "" if refusal is None else refusal.reason
-        await stream.write(handshake.encode(msgspec.structs.replace(answer, accepted=refusal is None, reason=reason)))
+        code, reason = refusal or ("", "")
+        response = msgspec.structs.replace(answer, accepted=refusal is None, reason=reason, code=code)
+        await stream.write(handshake.encode(response))
         if refusal is not None and refusal is not admission.NO_EXTRA:
             caller = f"member {hello.controller_id or '?'} ({hello.purpose})"
             self._count_and_log(connection.ip, refusal.label, f"refused {caller}: {reason}")

@@ -136,8 +136,8 @@ class CharmHooks:
         clients_are_current = None in (displayed.clients, clients) or displayed.clients == clients
         is_current = (
             clients_are_current
-            and displayed.controller == present.controller
-            and displayed.cluster in (None, present.cluster)
+            and displayed.controller == present.controller.as_shown
+            and displayed.cluster in (None, present.cluster.as_shown)
         )
         self._outdated_since = math.inf if is_current else min(self._outdated_since, now)
         if now - self._outdated_since >= _DEBOUNCE_SECONDS and now >= self._status_request_at:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -19,28 +19,28 @@ from dbaccessor.dqlite.workarounds.wal_watch import WalWatch
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.node_manager import NodeManager
-from dbaccessor.member.policy import remedies, stall_messages
+from dbaccessor.member.policy import remedies
 from dbaccessor.member.proxy.drain import Drain
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.waits import StatusRecord, stamp
 from dbaccessor.network.dial import AddressBook, Dialer
+from dbaccessor.problems import phrases
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Identity, Known, controller_of
-from dbaccessor.status import (
-    JOB_ADVICE,
-    NOT_HA,
-    PROVIDER_ADVICE,
-    Cluster,
-    Conf,
-    Health,
-    Status,
-    Wait,
-    Workers,
-    without_node_ids,
-)
+from dbaccessor.status import Cluster, Conf, Health, Status, Wait, Workers, without_node_ids
 from dbaccessor.status import Member as ShownMember
 from dbaccessor.support import natural_order
 from dbaccessor.support.text import host_port
+
+
+class _Verdict(NamedTuple):
+    """The cluster's health. `problem` is the main one. The others follow its remedy in `advice`."""
+
+    health: Health
+    problem: Problem | None = None
+    others: Sequence[Problem] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -83,7 +83,7 @@ class StatusDocument:
             )
         waits = status_record.waits
         if (reason := self.drain.reason) is not None:
-            waits = [Wait(for_="transactions", since=stamp(self.drain.began_at), reason=reason), *waits]
+            waits = [Wait.of("transactions", Code.DRAINING(detail=reason), stamp(self.drain.began_at)), *waits]
         return msgspec.structs.replace(
             status_record,
             waits=waits,
@@ -106,10 +106,8 @@ def _assess_health(
     waits: Sequence[Wait],
     *,
     running: bool,
-) -> tuple[Health, str, str]:
-    """Return the cluster's health, its problem, and the advice."""
+) -> _Verdict:
     members = sorted(view.members, key=lambda m: natural_order.key(m.name))
-    noun = remedies.for_mode(conf).noun
     problems = view.member_problems
     absent_members = [m for m in members if m.dqlite_id not in view.alive]
     rebooting_ids = [
@@ -122,49 +120,51 @@ def _assess_health(
         return remedies.named(conf, [controller_of(member.name)])
 
     if not running:
-        return "down", "", f"this {noun}'s database node is not running"
+        return _Verdict("down", others=[Code.NODE_STOPPED(conf)])
     if identity.state == "joining":
-        return "degraded", "", ""
+        return _Verdict("degraded")
     if not view.leader:
         disk_wait = next((w for w in waits if w.for_ == "disk"), None)
         if disk_wait is not None and view.leader_answer is not None:
             # A failed write has stopped raft in this node, so it follows no leader although the others have one.
-            return "degraded", disk_wait.reason, disk_wait.remedy
-        if wait := next((w for w in waits if w.remedy or w.for_ == "leader"), None):
-            return "no-quorum", wait.reason, wait.remedy
-        if absent_members and not quorum.has_quorum(members, view.alive):
+            return _Verdict("degraded", disk_wait.problem)
+        wait = next((w for w in waits if w.remedy or w.for_ == "leader"), None)
+        cause = None if wait is None else wait.problem
+        if cause is None and absent_members and not quorum.has_quorum(members, view.alive):
             missing_ids = [controller_of(m.name) for m in absent_members]
             member_ids = [controller_of(m.name) for m in members]
-            return "no-quorum", *remedies.no_quorum(conf, missing_ids, member_ids, view.absences, rebooting_ids)
-        return "no-quorum", "", ""  # With a quorum, an election needs no help.
+            cause = remedies.no_quorum(conf, missing_ids, member_ids, view.absences, rebooting_ids)
+        return _Verdict("no-quorum", cause and cause.as_outage())  # With a quorum, an election needs no help.
     if rivals := natural_order.sort(view.rivals):
-        return "degraded", *remedies.split(conf, rivals)
+        return _Verdict("degraded", remedies.split(conf, rivals))
     if wait := next((w for w in waits if w.for_ == "cluster"), None):
-        return "degraded", wait.reason, wait.remedy
-    member_problems = [f"{name(m)}: {problems[m.dqlite_id]}" for m in members if m.dqlite_id in problems]
+        return _Verdict("degraded", wait.problem)
+    member_problems = [problems[m.dqlite_id].about(name(m)) for m in members if m.dqlite_id in problems]
     if silent_ids := [controller_of(m.name) for m in absent_members if m.dqlite_id not in problems]:
         if not member_problems and all(_is_joining(m, view, conf) for m in absent_members):
-            return "degraded", "", f"waiting for {remedies.named(conf, silent_ids)} to join"
-        problem, remedy = remedies.not_responding(conf, silent_ids, view.absences, rebooting=rebooting_ids)
-        return "degraded", problem, "; ".join(filter(None, [remedy, *member_problems]))
+            return _Verdict("degraded", others=[Code.MEMBERS_JOINING(names=remedies.named(conf, silent_ids))])
+        silence = remedies.not_responding(conf, silent_ids, view.absences, rebooting=rebooting_ids)
+        return _Verdict("degraded", silence, member_problems)
     if member_problems:
-        return "degraded", "", "; ".join(member_problems)
+        return _Verdict("degraded", others=member_problems)
     for member in members:
-        if problem := view.running[member.dqlite_id].workers.problem or "":
-            return "degraded", f"{name(member)}: {problem}", "see `hactl engine` there"
+        if detail := view.running[member.dqlite_id].workers.problem:
+            return _Verdict("degraded", Code.WORKER_FAILING_ELSEWHERE(name=name(member), detail=detail))
     if off_target := quorum.off_target(members):
-        pending_change = without_node_ids(view.roles.pending, noun, conf.units if conf is not None else {})
-        return "degraded", "", f"roles are still changing: {pending_change or off_target}"
+        units = conf.units if conf is not None else {}
+        pending_change = without_node_ids(view.roles.pending, phrases.for_mode(conf).noun, units)
+        return _Verdict("degraded", others=[Code.ROLES_CHANGING(detail=pending_change or off_target)])
     for member in members:
-        if problem := view.running[member.dqlite_id].workers.job_problem or "":
-            return "degraded", problem, JOB_ADVICE
-        if problem := view.running[member.dqlite_id].workers.provider_problem or "":
-            return "degraded", f"{name(member)}: {problem}", PROVIDER_ADVICE
-    if join_advice := remedies.unjoined_members(conf, {controller_of(m.name) for m in members}):
-        return "healthy", "", join_advice if len(members) > 2 else f"{NOT_HA}; {join_advice}"
+        if detail := view.running[member.dqlite_id].workers.job_problem:
+            return _Verdict("degraded", Code.JOB_FAILING(detail=detail))
+        if detail := view.running[member.dqlite_id].workers.provider_problem:
+            return _Verdict("degraded", Code.PROVIDER_FAILING(name=name(member), detail=detail))
+    if unjoined := remedies.unjoined_members(conf, {controller_of(m.name) for m in members}):
+        return _Verdict("healthy", others=[unjoined] if len(members) > 2 else [Code.NOT_HA(), unjoined])
     if len(members) <= 2:
-        return "healthy", "", remedies.too_few_members(conf)
-    return "healthy", "", remedies.critical_domains(conf, quorum.critical_domains(members, view.domains)) or ""
+        return _Verdict("healthy", others=[remedies.too_few_members(conf)])
+    zones = " or ".join(quorum.critical_domains(members, view.domains))
+    return _Verdict("healthy", others=[Code.CRITICAL_ZONE(conf, zones=zones)] if zones else [])
 
 
 def _is_joining(member: Member, view: ClusterView, conf: ControllerConf | None) -> bool:
@@ -178,9 +178,7 @@ def _is_joining(member: Member, view: ClusterView, conf: ControllerConf | None) 
     return is_new and not has_run and remedies.may_be_rebooting(conf, view.unchanged_seconds.get(controller_id, 0.0))
 
 
-def _check_removed_voters(
-    view: ClusterView, conf: ControllerConf | None, book: AddressBook
-) -> tuple[Health, str, str] | None:
+def _check_removed_voters(view: ClusterView, conf: ControllerConf | None, book: AddressBook) -> _Verdict | None:
     """Return a verdict if only departed controllers vote, so that no other member can take over and remove them.
 
     If the quorum needs the leader, a vote is vacant or has failed, and the leader gives it to a stand-by unaided.
@@ -193,37 +191,36 @@ def _check_removed_voters(
     if not quorum.has_quorum(view.members, follower_ids & (view.alive - view.member_problems.keys())):
         return None
     leader_id = controller_of(view.leader)
-    return "degraded", *remedies.removed_voters(conf, leader_id, book.addresses.get(leader_id, "the leader"))
+    # If one of them stops, the others give its vote to a stand-by, which removes them. Stopping two loses the quorum.
+    ip = book.addresses.get(leader_id, "the leader")
+    return _Verdict("degraded", Code.REMOVED_VOTERS(ip=ip, name=remedies.named(conf, [leader_id])))
 
 
-def _add_stall(
-    verdict: tuple[Health, str, str], view: ClusterView, conf: ControllerConf | None
-) -> tuple[Health, str, str]:
+def _add_stall(verdict: _Verdict, view: ClusterView, conf: ControllerConf | None) -> _Verdict:
     """Make any stall the verdict's problem. Other problems follow its remedy, because they may be its cause."""
     if view.stall is None:
         return verdict
-    health, problem, advice = verdict
-    if health == "healthy":
-        advice = ""
+    others = [] if verdict.health == "healthy" else list(filter(None, [verdict.problem, *verdict.others]))
     follower_ids = {m.dqlite_id for m in view.members if m.name != view.leader}
     working_ids = {dqlite_id for dqlite_id, answer in view.running.items() if not answer.ailing}
-    remedy = stall_messages.remedy(
+    stall = remedies.stalled(
+        view.stall,
         remedies.named(conf, [controller_of(view.leader)]),
         can_stop_leader=quorum.has_quorum(view.members, follower_ids & working_ids),
     )
-    return "degraded", stall_messages.problem(view.stall), "; ".join(filter(None, [remedy, problem, advice]))
+    return _Verdict("degraded", stall, others)
 
 
 def _build_cluster_section(
     view: ClusterView,
     identity: Identity,
-    verdict: tuple[Health, str, str],
+    verdict: _Verdict,
     book: AddressBook,
     dropped: Iterable[Known],
     units: Mapping[str, str],
 ) -> Cluster:
     members = sorted(view.members, key=lambda m: natural_order.key(m.name))
-    health, problem, advice = verdict
+    health, problem, others = verdict
     leader = view.leader
     problems = view.member_problems
     alive_ids = view.alive
@@ -239,8 +236,9 @@ def _build_cluster_section(
         health=health,
         ha=bool(leader) and may_lose > 0,
         may_lose=may_lose,
-        problem=problem,
-        advice=advice,
+        problem=problem.text if problem else "",
+        advice="; ".join(filter(None, [problem.remedy if problem else "", *map(str, others)])),
+        problems=[problem, *others] if problem else others,
         stall=view.stall,
         dropped=natural_order.sort({controller_of(known.name) for known in dropped}),
         log_ended_at=identity.log_ended_at,
@@ -259,7 +257,8 @@ def _build_cluster_section(
                 unit=units.get(controller_of(m.name), ""),
                 lag=lags.get(m.dqlite_id),
                 absence="" if m.dqlite_id in alive_ids else view.absences.get(controller_of(m.name), ""),
-                problem=problems.get(m.dqlite_id, ""),
+                problem=str(problems.get(m.dqlite_id, "")),
+                problem_code=problems[m.dqlite_id].code if m.dqlite_id in problems else "",
             )
             for m in members
         ],

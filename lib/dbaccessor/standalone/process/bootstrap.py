@@ -17,11 +17,11 @@ from pathlib import Path
 
 from dbaccessor import timing
 from dbaccessor.conf import Change, Changes
-from dbaccessor.member.policy import remedies
 from dbaccessor.member.proxy import listener
 from dbaccessor.member.proxy.proxy import Proxy
 from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError, Distrusted
 from dbaccessor.network.handshake import Answer, Hello, MembershipRequest, Outcome
+from dbaccessor.problems import phrases
 from dbaccessor.standalone.settings import Settings
 from dbaccessor.state.store import Store
 from dbaccessor.support import natural_order
@@ -140,7 +140,7 @@ async def _ask(dialer: Dialer, member: str, address: str) -> Answer | str:
         with contextlib.closing(Conversation(dialer, address)) as conversation:
             answer = await conversation.ask()
     except Distrusted as error:
-        return f"{error} ({remedies.STANDALONE.trust})"
+        return f"{error} ({phrases.STANDALONE.trust})"
     except DialError as error:
         return str(error)
     # A member that is listed without an id may have kept one from an earlier address.

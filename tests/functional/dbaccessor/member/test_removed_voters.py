@@ -8,7 +8,7 @@ import pytest
 
 from clusters.loopback import Cluster
 from clusters.rows import read, write
-from dbaccessor.support import status_line
+from dbaccessor.problems import status_line
 
 OLD = (0, 1, 2)
 
@@ -44,7 +44,7 @@ def test_stopping_the_machine_that_the_status_names_moves_the_votes_to_the_new_u
         )
         (line,) = set(blocked_lines(cluster, 3, 4))
         (named,) = (n for n in OLD if cluster.address(n) in line)
-        assert len(line) <= status_line.MAX_CHARACTERS
+        assert len(line.encode()) <= status_line.MAX_BYTES
         assert cluster.status(3)["cluster"]["health"] == "degraded"
         cluster.kill(named)
 

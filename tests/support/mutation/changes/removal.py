@@ -11,7 +11,7 @@ CHANGES = (
     ),
     Change(
         "the loss of all data leaves the application active",
-        "unit_status:DataLoss.add_to",
+        "hook_status:HookStatus.with_data_loss",
         "lambda self, status: status",
         "tests/unit/charm/removal/test_data_loss.py::test_loss_blocks_the_unit_and_the_application_in_every_epoch",
     ),

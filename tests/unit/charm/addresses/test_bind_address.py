@@ -84,14 +84,14 @@ def test_no_address_is_missing_with_a_waiting_reason():
     choice = bind_address.choose([Candidate("")])
 
     assert choice == Missing()
-    assert "no address on the db-cluster binding yet" in choice.reason
+    assert "no address on the db-cluster binding yet" in str(choice.problem("control"))
 
 
 def test_none_local_names_each_address_its_reason_and_the_remedy():
     choice = bind_address.choose([PUBLIC, Candidate("fe80::1", "eth0", "fe80::/64"), Candidate("node.example", "eth3")])
 
     assert isinstance(choice, NoneLocal)
-    reason = choice.reason("control")
+    reason = str(choice.problem("control"))
     assert has_facts(reason, "juju bind control db-cluster=<space>", "no local-cloud address")
     assert has_facts(reason, "8.8.8.8", "eth2", "8.8.8.0/24", "public", "fe80::1", "eth0", "fe80::/64", "link-local")
     assert has_facts(reason, "node.example", "eth3", "not a bindable address")
@@ -103,7 +103,7 @@ def test_two_local_addresses_are_ambiguous_and_name_the_remedy():
     assert isinstance(choice, Ambiguous)
     assert choice.candidates == (ETH0, ETH1)
     assert choice.rejected == (PUBLIC,)
-    assert choice.reason("control") == (
+    assert str(choice.problem("control")) == (
         "run `juju bind control db-cluster=<space>` to choose between several local-cloud addresses:"
         " 10.0.0.4 (eth0, 10.0.0.0/24); 10.0.9.4 (eth1, 10.0.9.0/24)"
     )
@@ -113,15 +113,15 @@ def test_two_addresses_in_one_subnet_suggest_no_bind():
     choice = bind_address.choose([ETH0, Candidate("10.0.0.5", "eth0", "10.0.0.0/24")])
 
     assert isinstance(choice, Ambiguous)
-    assert "remove one" in choice.reason("control")
-    assert "juju bind" not in choice.reason("control")
+    assert "remove one" in str(choice.problem("control"))
+    assert "juju bind" not in str(choice.problem("control"))
 
 
 def test_single_address_in_another_subnet_suggests_a_bind():
     choice = bind_address.choose([ETH0, Candidate("10.0.0.5", "eth0", "10.0.0.0/24"), ETH1])
 
     assert isinstance(choice, Ambiguous)
-    assert "juju bind" in choice.reason("control")
+    assert "juju bind" in str(choice.problem("control"))
 
 
 def test_ipv4_is_preferred_to_ipv6():

@@ -153,7 +153,7 @@ def test_bridge_address_is_rejected_even_as_the_only_candidate():
     choice = bind_address.choose([NO_GOOD["bridge"], Candidate("8.8.8.8", "eth0", "8.8.8.0/24")])
 
     assert isinstance(choice, NoneLocal)
-    assert "10.1.0.1 (docker0, 10.1.0.0/24): on a bridge" in choice.reason("control")
+    assert "10.1.0.1 (docker0, 10.1.0.0/24): on a bridge" in str(choice.problem("control"))
 
 
 def test_choose_avoids_an_address_that_another_unit_has():

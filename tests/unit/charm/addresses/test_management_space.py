@@ -40,12 +40,12 @@ def test_undialable_addresses_add_no_subnet():
 def test_management_binding_on_the_db_cluster_subnets_gets_a_note():
     beside = Candidate("10.0.0.4", "eth0", "10.0.0.0/24")
 
-    note = management_space.find("mgnt", APP, [beside], "", [beside]).note
+    note = str(management_space.find("mgnt", APP, [beside], "", [beside]).note)
     assert has_facts(
         note, "juju-mgmt-space", "mgnt", "10.0.0.0/24", "db-cluster", f"juju bind {APP} management=<space>"
     )
-    assert management_space.find("mgmt", APP, [INSIDE], "", [beside]).note == ""
-    assert management_space.find("mgmt", APP, [INSIDE], "", [INSIDE, beside]).note == ""
+    assert management_space.find("mgmt", APP, [INSIDE], "", [beside]).note is None
+    assert management_space.find("mgmt", APP, [INSIDE], "", [INSIDE, beside]).note is None
 
 
 def test_a_container_bridge_adds_no_subnet():
@@ -58,17 +58,17 @@ def test_binding_without_usable_address_blocks_and_suggests_juju_bind():
     request = management_space.find("mgmt", APP, [Candidate("fe80::1", "eth0", "fe80::/64"), Candidate("10.1.0.4")])
 
     assert request.subnets == ()
-    assert "fe80::1 (eth0, fe80::/64): link-local" in request.blocked
-    assert f"juju bind {APP} management=<space>" in request.blocked
+    assert "fe80::1 (eth0, fe80::/64): link-local" in str(request.problem)
+    assert f"juju bind {APP} management=<space>" in str(request.problem)
 
 
 @pytest.mark.parametrize("failure", ["network-get failed: no devices in space", ""])
 def test_failed_network_get_waits_and_requests_no_subnet(failure: str):
     request = management_space.find("mgmt", APP, [], failure)
 
-    assert (request.subnets, request.blocked) == ((), "")
-    assert (failure or "no address on the management binding") in request.waiting
-    assert "agents get all of its addresses" in request.waiting
+    assert (request.subnets, request.problem.level) == ((), "waiting")
+    assert (failure or "no address on the management binding") in str(request.problem)
+    assert "agents get all of its addresses" in str(request.problem)
 
 
 # Through one hook.

@@ -92,12 +92,12 @@ def test_next_backup_deletes_leftovers_of_an_interrupted_one(unit: Machine):
     for name in (f".{names.new(NIGHT, UUID, 'control/0', scheduled=True)}.0a1b2c3d", ".check-x1/db", ".mine.tar.old"):
         (paths.BACKUPS / name).touch()
     last_backup.remember(last_backup.UNFINISHED)
-    assert last_backup.failure_note().endswith(" UTC has not finished")
+    assert last_backup.failure_note().text.endswith(" UTC has not finished")
 
     run(unit, "create-backup")
 
     assert sorted(path.name for path in paths.BACKUPS.glob(".*") if path.name != ".lock") == [".mine.tar.old"]
-    assert last_backup.success_note().startswith("last backup ")
+    assert last_backup.success_note().text.startswith("last backup ")
 
 
 def test_long_backup_list_is_truncated_to_the_newest(unit: Machine):

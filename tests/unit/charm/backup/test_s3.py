@@ -152,7 +152,7 @@ def test_a_backup_that_does_not_reach_its_bucket_has_failed(machine: Machine, ba
         with pytest.raises(testing.ActionFailed, match="was created, but it could not be uploaded to S3"):
             run(machine, "create-backup")
         assert scheduled.main("control/0", 1) == 1
-        assert "backup failed at" in archives.last_backup.failure_note()
+        assert "backup failed at" in archives.last_backup.failure_note().text
 
     assert backup_times.read(paths.STATE_DIR).last is None
 

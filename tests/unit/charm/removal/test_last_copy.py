@@ -12,9 +12,11 @@ import pytest
 from ops import testing
 
 import hook_facts
+import unit_status
 from control_socket import Status
 from controller.unit import hold
 from db_cluster import AppBag
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.status import Cluster, Member
 from fakes.charm_machine import APP, FOUNDED, OWN, Machine, relation, relation_of, state, with_relation
 from message_facts import has_facts
@@ -106,7 +108,7 @@ def test_a_staying_unit_counts_under_its_published_controller_id():
     ],
 )
 def test_holding_status_gives_the_reason_and_the_remedy(seen: last_copy.View, level: str, facts: list[str]):
-    status = last_copy.waiting_status(seen, leaderless_seconds=60)
+    status = unit_status.of(last_copy.explain_wait(seen, leaderless_seconds=60))
 
     assert status.name == level
     assert has_facts(status.message, "last copy", *facts)
@@ -173,7 +175,7 @@ def test_stop_waits_with_a_status_and_then_leaves(
     *_, while_waiting, while_leaving = machine.context.unit_status_history
     reason = "juju exec --machine" if ending == "the hold is released" else f"waiting for {APP}/1 to join"
     assert reason in while_waiting.message
-    assert while_leaving == handover.LEAVING
+    assert while_leaving == unit_status.of(Code.LEAVING())
     assert machine.controllerd.requests.count("POST /leave") == 1
     assert out.unit_status == ops.MaintenanceStatus("controllerd stopped")
     assert not machine.systemd.running
@@ -240,6 +242,6 @@ def test_no_later_hook_waits_once_relation_broken_released_the_unit(machine: Mac
 
 
 def test_remedy_fits_while_three_replacements_are_joining():
-    status = last_copy.waiting_status(view("345", node("0")), leaderless_seconds=0)
+    status = unit_status.of(last_copy.explain_wait(view("345", node("0")), leaderless_seconds=0))
 
     assert has_facts(status.message[:120], "last copy", "to join", "add another unit")

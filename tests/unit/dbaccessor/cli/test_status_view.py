@@ -14,8 +14,9 @@ import pytest
 from controller.unit import control_client
 from controller.unit.failure import HEALTHY, Failure
 from dbaccessor.cli import status_view
+from dbaccessor.problems.catalogue import Code
 from message_facts import has_facts
-from samples.statuses import typed
+from samples.statuses import typed, verdict
 
 NOW = datetime.datetime(2026, 11, 22, 10, 5, tzinfo=datetime.UTC)
 
@@ -146,8 +147,8 @@ def test_lost_quorum_is_shown_once_with_its_remedy():
 
 @pytest.mark.parametrize(("count", "voters"), [(1, "1 voter"), (2, "2 voters")])
 def test_one_or_two_controllers_are_healthy_and_called_not_ha(count: int, voters: str):
-    advice = "not HA: may lose 0; add units until there are three"
-    few = cluster(ha=False, **{"may-lose": 0}, advice=advice, members=[member(str(i)) for i in range(count)])
+    advice = verdict(None, Code.TOO_FEW_MEMBERS())
+    few = cluster(ha=False, **{"may-lose": 0}, **advice, members=[member(str(i)) for i in range(count)])
 
     assert status_view.exit_code(parsed(cluster=few)) == 0
     first, second, third = text(cluster=few).splitlines()[:3]

@@ -143,7 +143,7 @@ def test_a_member_is_not_followed_while_another_reaches_its_earlier_process(play
         await scene.look()
 
         assert scene.roster.addresses["b"] == B
-        assert "member c is still in contact with another process" in scene.watch.waits()[0][1]
+        assert "member c is still in contact with another process" in scene.watch.waits()[0].reason
 
     play(story)
 

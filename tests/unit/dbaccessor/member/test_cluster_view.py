@@ -40,7 +40,7 @@ def test_member_that_claims_to_lead_alone_is_ailing_and_ignored():
         assert [m.name for m in cluster_view.members] == NAMES
         assert cluster_view.leader == NAMES[2]
         assert list(cluster_view.member_problems) == [101]
-        assert "is not following the leader" in cluster_view.member_problems[101]
+        assert "is not following the leader" in cluster_view.member_problems[101].text
 
 
 def test_voter_whose_raft_has_stopped_is_ailing():
@@ -71,7 +71,7 @@ def test_an_unsettled_member_is_not_relied_on_but_needs_no_restart():
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), answers, unsettled=frozenset("12"))
 
     assert cluster_view.member_problems.keys() == {101}
-    assert has_facts(cluster_view.member_problems[101], "not heard", "leader")
+    assert has_facts(cluster_view.member_problems[101].text, "not heard", "leader")
 
 
 def test_member_whose_restore_was_withdrawn_is_reported_as_running():
@@ -80,7 +80,7 @@ def test_member_whose_restore_was_withdrawn_is_reported_as_running():
     cluster_view = ClusterView(ME, Probe(NAMES[2], MEMBERS), {"1": withdrawn, "2": answer(2, leader=2)})
 
     assert 101 not in cluster_view.alive
-    assert has_facts(cluster_view.member_problems[101], "running", "not using", "data")
+    assert has_facts(cluster_view.member_problems[101].text, "running", "not using", "data")
 
 
 def test_no_node_counts_as_alive_for_a_controller_without_an_identity():

@@ -20,6 +20,7 @@ from dbaccessor.member.executor import Executor
 from dbaccessor.member.policy import actions
 from dbaccessor.member.waits import Departure
 from dbaccessor.network.handshake import Answer
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state import disk_changes
 from dbaccessor.state.identity import Epoch, Identity, Journal
 from dbaccessor.state.store import Store
@@ -303,7 +304,7 @@ def test_a_stop_ends_the_copy_of_the_leaders_data_and_keeps_the_old_data(stopped
 
 
 def test_an_undecided_inquiry_is_shown_until_the_next_verdict_is_carried_out(stopped, monkeypatch):
-    wait = actions.Wait("restore", "DNS is silent", "fix that")
+    wait = actions.Wait("restore", Code.RESTORE_IN_DOUBT(detail="DNS is silent"))
     later = Epoch(3, "cc")
     monkeypatch.setattr(epoch_inquiry, "ask", AsyncMock(side_effect=[wait, actions.Supersede(later, "it exists")]))
 

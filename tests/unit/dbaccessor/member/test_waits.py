@@ -10,7 +10,8 @@ import pytest
 from dbaccessor.member.policy import actions
 from dbaccessor.member.proxy.listener import CannotListen
 from dbaccessor.member.waits import LAST_HANDOVER, Problems, StatusRecord
-from dbaccessor.state.disk_health import Fault
+from dbaccessor.problems import phrases
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.status import Handover
 
 QUIET = Problems(None, None, None, {})
@@ -75,9 +76,9 @@ def test_last_handover_is_reported_even_if_it_cannot_be_saved(tmp_path: Path):
         (actions.Serve("a rival epoch serves too", is_split=True), True, True, "waiting"),
         (actions.Serve("an election is under way"), False, True, "serving"),
         (actions.Serve("an election is under way"), False, False, "starting"),
-        (actions.Wait("quorum", "two are silent"), False, True, "waiting"),
-        (actions.Wait("conf", "the file is bad"), True, True, "serving"),
-        (actions.Wait("conf", "the file is bad"), True, False, "starting"),
+        (actions.Wait("quorum", Code.ELECTION()), False, True, "waiting"),
+        (actions.Wait("conf", Code.CONF_REJECTED(detail="it is torn")), True, True, "serving"),
+        (actions.Wait("conf", Code.CONF_REJECTED(detail="it is torn")), True, False, "starting"),
         (actions.Start("there is data"), True, True, "starting"),
     ],
 )
@@ -94,14 +95,14 @@ def test_problems_are_listed_among_the_waits_in_order(tmp_path: Path):
     status_record = StatusRecord(tmp_path)
     problems = Problems(
         listen=CannotListen("10.6.6.1", 17666, OSError(errno.EADDRINUSE, "in use")),
-        disk=Fault("the disk is full", "free up space"),
+        disk=Code.DISK_FULL(directory="/var", mib=24),
         certificate=None,
         distrusted={"2": "its clock is wrong"},
         registry="its row is refused",
         restart="no address",
     )
     status_record.record_decision(
-        actions.Wait("address", "no address yet"), problems, leader=False, running=False, announced=False
+        actions.Wait("address", Code.BINDING_EMPTY()), problems, leader=False, running=False, announced=False
     )
 
     waits = status_record.section().waits
@@ -112,7 +113,7 @@ def test_problems_are_listed_among_the_waits_in_order(tmp_path: Path):
 def test_unreachable_controller_reports_its_address_instead_of_lost_quorum(tmp_path: Path, unreachable: bool):
     status_record = StatusRecord(tmp_path)
     listen = CannotListen("10.6.6.1", 17666, OSError(errno.EADDRNOTAVAIL, "…")) if unreachable else None
-    wait = actions.Wait("leader", "no quorum: controller 1, 2 are not responding", "revive controller 1, 2")
+    wait = actions.Wait("leader", Code.NO_QUORUM(names="controllers 1, 2", count=2))
 
     status_record.record_decision(
         wait, Problems(listen, None, None, {}, unreachable=unreachable), leader=False, running=True, announced=True
@@ -124,16 +125,18 @@ def test_unreachable_controller_reports_its_address_instead_of_lost_quorum(tmp_p
 
 
 def test_a_refused_certificate_is_logged_once_with_its_remedy(tmp_path: Path, caplog: pytest.LogCaptureFixture):
-    status_record, problems = StatusRecord(tmp_path), Problems(None, None, None, {"b": "untrusted"}, trust_remedy="do")
+    status_record, problems = StatusRecord(tmp_path), Problems(None, None, None, {"b": "untrusted"})
 
     status_record.show(problems.waits())
     status_record.show(problems.waits())
 
-    assert [r.message for r in caplog.records if r.levelname == "WARNING"] == ["member b: untrusted; do"]
+    assert [r.message for r in caplog.records if r.levelname == "WARNING"] == [
+        f"member b: untrusted; {phrases.CHARM.trust}"
+    ]
 
 
 def test_unparsed_raft_messages_are_a_wait_that_names_libdqlite():
-    ((topic, reason, remedy),) = Problems(None, None, None, {}, unparsed="type 9 is unknown").waits()
+    (wait,) = Problems(None, None, None, {}, unparsed="type 9 is unknown").waits()
 
-    assert (topic, reason) == ("raft", "type 9 is unknown")
-    assert "libdqlite" in remedy
+    assert (wait.topic, wait.reason) == ("raft", "type 9 is unknown")
+    assert "libdqlite" in wait.remedy

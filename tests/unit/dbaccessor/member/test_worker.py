@@ -18,6 +18,7 @@ from dbaccessor.dqlite import node
 from dbaccessor.member.policy import actions
 from dbaccessor.member.proxy.listener import CannotListen
 from dbaccessor.member.worker import Worker
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.identity import Epoch, Identity, Journal
 from dbaccessor.state.store import Store
 from message_facts import has_facts, with_facts
@@ -293,7 +294,7 @@ def test_connection_problem_names_listen_failure_and_missing_certificate(tmp_pat
 
 
 def test_second_process_of_a_member_stops_its_node_and_reports_why(tmp_path: Path):
-    wait = actions.Wait("duplicate", "another process is this member")
+    wait = actions.Wait("duplicate", Code.DUPLICATE_ACCEPTED(reporter="1", id="0"))
     stops: list[str] = []
 
     async def steps(worker: Worker) -> None:

@@ -12,6 +12,7 @@ from dbaccessor.dqlite.raft.disk_log import LastEntry
 from dbaccessor.member.policy.actions import Reconfigure, Serve, Wait
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import View
+from dbaccessor.problems.catalogue import Code
 from message_facts import has_facts
 from samples.situations import ALONE, E1_OTHER, E2, GOOD, LAST, LONELY, ME, NAMES, SURVIVOR, blank, conf, member, silent
 
@@ -94,7 +95,7 @@ def test_long_election_is_not_a_lost_quorum():
     view = dataclasses.replace(SURVIVOR, conf=conf(), running=long, peers=all_run)
 
     action = decide(view)
-    assert action == Wait("leader", action.reason)
+    assert action == Wait("leader", Code.ELECTION())
     assert has_facts(action.reason, "no leader", "election")
     for change in ({"peers": (all_run[0], member("2"))}, {"running": LONELY}):
         lost = decide(dataclasses.replace(view, **change))
@@ -107,7 +108,7 @@ def test_rebuild_is_not_advised_right_after_the_peers_return(running: bool):
 
     action = decide(dataclasses.replace(SURVIVOR, conf=conf(), peers=returned))
 
-    assert action == Wait("leader", action.reason)
+    assert action == Wait("leader", Code.ELECTION())
     assert has_facts(action.reason, "election")
 
 

@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Iterator
 
 import msgspec
+import pytest
 
 from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.raft.disk_log import LastEntry
@@ -26,6 +27,7 @@ from dbaccessor.member.policy.actions import (
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import Disk, Peer, Running, View
 from dbaccessor.state.identity import Identity
+from samples import rewording
 from samples.situations import ALONE, E1, E1_OTHER, E2, GOOD, LAST, ME, NAMED, NAMES, conf, member
 
 
@@ -510,3 +512,20 @@ def test_remedies_suit_the_charm_or_the_embedding_service():
     assert [remedy for remedy in told[""] if of_units.search(remedy)] == []
     assert [remedy for remedy in told["ha"] if of_services.search(remedy)] == []
     assert len(told["ha"]) > 10
+
+
+def test_rewording_changes_no_decision(monkeypatch: pytest.MonkeyPatch):
+    def without_words(action: object) -> object:
+        if isinstance(action, Wait):
+            return action.topic, action.problem.code, action.problem.level, action.problem.as_outage().level
+        if dataclasses.is_dataclass(action):
+            return type(action), [without_words(value) for name, value in vars(action).items() if name != "reason"]
+        return action
+
+    sample = list(itertools.islice(views(), 0, None, 7))
+    before = [decide(view) for view in sample]
+    rewording.reword_everything(monkeypatch)
+    after = [decide(view) for view in sample]
+
+    assert after != before
+    assert list(map(without_words, after)) == list(map(without_words, before))

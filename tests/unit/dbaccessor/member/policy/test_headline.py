@@ -6,15 +6,15 @@ from typing import Any
 
 import pytest
 
-from dbaccessor.member.policy import headline, remedies, stall_messages
-from dbaccessor.member.policy.headline import Headline, Line
-from dbaccessor.status import GROWING, UNSETTLED, Stall
+from dbaccessor.member.policy import headline, remedies
+from dbaccessor.problems.catalogue import Code
+from dbaccessor.status import Headline, Line, Stall
 from message_facts import has_facts
 from samples import situations
-from samples.statuses import typed
+from samples.statuses import typed, verdict, wait
 
-REVIVE = "revive controller 2, or remove permanently lost units"
-UNANSWERED = "controller 2 does not answer"
+REVIVE = "revive it, or remove permanently lost units"
+UNANSWERED = "controller 2 is not responding"
 
 
 def member(number: int, role: str = "voter", **changes: Any) -> dict[str, Any]:
@@ -24,9 +24,9 @@ def member(number: int, role: str = "voter", **changes: Any) -> dict[str, Any]:
 
 THREE = (member(0), member(1), member(2))
 TWO_OF_THREE = (member(0), member(1), member(2, answers=False))
-DISK = {"for": "disk", "reason": "the disk of /var is full", "remedy": "free up space there"}
-LOST = {"for": "listen", "reason": "the address 10.0.0.5 is not on this machine", "remedy": "put it back there"}
-EPOCH = {"for": "epoch", "reason": "epoch 2 was started elsewhere", "remedy": ""}
+DISK = wait("disk", Code.DISK_FULL(directory="/var", mib=24))
+LOST = wait("listen", Code.NAME_NEEDS_TLS(detail="db1 is a name"))
+EPOCH = wait("epoch", Code.OLD_EPOCH(detail="epoch 2 was started elsewhere").replace(remedy="", message=""))
 
 
 def cluster(**changes: Any) -> dict[str, Any]:
@@ -35,12 +35,15 @@ def cluster(**changes: Any) -> dict[str, Any]:
 
 
 def degraded(**changes: Any) -> dict[str, Any]:
-    return cluster(health="degraded", ha=False, members=TWO_OF_THREE, problem=UNANSWERED, advice=REVIVE, **changes)
+    return cluster(
+        health="degraded", ha=False, members=TWO_OF_THREE, **verdict(remedies.not_responding(None, "2")), **changes
+    )
 
 
 def lines(state: str = "serving", **changes: Any) -> Headline:
     """Return the headline of controller 1."""
-    return headline.summarize(typed({"state": state, "cluster": cluster(), **changes}))
+    shown = headline.summarize(typed({"state": state, "cluster": cluster(), **changes}))
+    return Headline(shown.controller.as_shown, shown.cluster.as_shown)
 
 
 @pytest.mark.parametrize(
@@ -54,9 +57,9 @@ def lines(state: str = "serving", **changes: Any) -> Headline:
         ),
         ({"cluster": cluster(members=(member(0),))}, "member, 1/1 nodes", "1 voter; may lose 1"),
         (
-            {"cluster": cluster(ha=False, advice="not HA: may lose 0; add units")},
+            {"cluster": cluster(ha=False, **verdict(None, Code.TOO_FEW_MEMBERS()))},
             "voter, 3/3 nodes",
-            "3 voters; not HA: may lose 0; add units",
+            "3 voters; not HA: may lose 0; add units until there are three",
         ),
         (
             {"cluster": degraded()},
@@ -85,34 +88,36 @@ def test_a_line_names_controllers_without_their_dqlite_ids():
 
 
 def test_a_line_names_a_node_by_its_unit():
-    wait = {"for": "data", "reason": "waiting for controller-2-7", "remedy": ""}
+    entry = {"for": "data", "reason": "waiting for controller-2-7", "remedy": ""}
 
-    shown = lines("waiting", cluster=cluster(members=(member(2, unit="ha/5"),)), waits=(wait,))
+    shown = lines("waiting", cluster=cluster(members=(member(2, unit="ha/5"),)), waits=(entry,))
 
     assert shown.controller.text == "waiting for ha/5"
 
 
-@pytest.mark.parametrize(("problem", "is_fault"), [("", False), (UNSETTLED, False), ("its disk is full", True)])
-def test_cluster_line_says_degraded_only_for_a_fault(problem: str, is_fault: bool):
-    members = (*THREE, member(3, "spare", problem=problem))
+@pytest.mark.parametrize(
+    ("code", "is_fault"), [(Code.ROLES_CHANGING, False), (Code.UNSETTLED, False), (Code.MEMBER_UNHEALTHY, True)]
+)
+def test_cluster_line_says_degraded_only_for_a_fault(code: Code, is_fault: bool):
+    problem = code(detail="the cause")
 
-    text = lines(cluster=cluster(health="degraded", members=members, advice="the advice")).cluster.text
+    text = lines(cluster=cluster(health="degraded", **verdict(None, problem))).cluster.text
 
     assert ("degraded" in text) == is_fault
-    assert "the advice" in text
+    assert problem.text in text
 
 
 def test_both_lines_report_reduced_fault_tolerance_during_a_replacement():
-    shown = lines(cluster=cluster(ha=False, members=(member(1),), advice=GROWING))
+    shown = lines(cluster=cluster(ha=False, members=(member(1),), **verdict(None, Code.GROWING())))
 
     assert all(has_facts(line.text, "not HA", "new units") for line in (shown.controller, shown.cluster))
 
 
 def test_remedy_for_two_silent_units_fits_in_juju_status():
     conf = situations.conf(units={"1": "controller/1", "2": "controller/2"})
-    problem, advice = remedies.no_quorum(conf, ["1", "2"], ["0", "1", "2"])
+    problem = remedies.no_quorum(conf, ["1", "2"], ["0", "1", "2"])
 
-    summary = lines(cluster=cluster(leader=None, health="no-quorum", problem=problem, advice=advice))
+    summary = lines(cluster=cluster(leader=None, health="no-quorum", **verdict(problem)))
 
     assert has_facts(summary.controller.text[:117], "controller/1", "controller/2", "revive", "permanently lost")
 
@@ -121,9 +126,8 @@ def test_stall_and_leader_fit_in_juju_status_despite_other_problems():
     stalled = cluster(
         health="degraded",
         stall={"seconds": 31, "entries": 1, "size-bytes": 6 << 20},
-        problem=stall_messages.problem(Stall(31, 1, 6 << 20)),
         dropped=["3"],
-        advice=stall_messages.remedy("controller/5", can_stop_leader=True),
+        **verdict(remedies.stalled(Stall(31, 1, 6 << 20), "controller/5", can_stop_leader=True)),
     )
 
     shown = lines(cluster=stalled, workers={"problem": "no controller is responsible for model controller"})
@@ -151,12 +155,21 @@ def test_unreachable_member_shows_its_own_problem_for_the_cluster():
     ("status", "level", "text"),
     [
         (
-            {"cluster": degraded(leader=None) | {"health": "no-quorum", "problem": f"no quorum: {UNANSWERED}"}},
+            {
+                "cluster": degraded(leader=None)
+                | {"health": "no-quorum", **verdict(remedies.no_quorum(None, "2", "12"))}
+            },
             "blocked",
             f"no quorum: {UNANSWERED}; {REVIVE}",
         ),
         (
-            {"cluster": cluster(leader=None, health="no-quorum", problem="no quorum: controller 2 is being removed")},
+            {
+                "cluster": cluster(
+                    leader=None,
+                    health="no-quorum",
+                    **verdict(remedies.no_quorum(situations.conf(leaving=("2",)), "2", "12")),
+                )
+            },
             "waiting",
             "no quorum: controller 2 is being removed",
         ),
@@ -201,7 +214,12 @@ def test_line_for_a_nearly_full_database_does_not_change_as_it_grows(limit_mib: 
 
 
 def test_data_that_no_controller_has_blocks_the_unit_and_the_application():
-    wait = {"for": "lost-data", "reason": "the data is missing", "remedy": "put it back", "since": ""}
+    shown = lines("waiting", cluster=None, waits=[wait("lost-data", Code.DATA_MISSING_EVERYWHERE())])
 
-    blocked = Line("blocked", "the data is missing; put it back")
-    assert lines("waiting", cluster=None, waits=[wait]) == Headline(blocked, blocked)
+    assert shown.controller == shown.cluster
+    assert shown.cluster.level == "blocked"
+    assert has_facts(shown.cluster.text, "data is missing", "put it back")
+
+
+def test_wait_for_a_leader_does_not_block_once_there_is_one():
+    assert lines(waits=[wait("leader", remedies.no_quorum(None, "2", "12"))]).controller.level == "active"

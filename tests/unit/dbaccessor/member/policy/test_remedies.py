@@ -16,6 +16,7 @@ from dbaccessor import conf
 from dbaccessor.member.policy import remedies
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import Peer, View
+from dbaccessor.problems import phrases
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
 from message_facts import has_facts
@@ -27,23 +28,6 @@ OF_OTHERS = re.compile(r"hactl|DbAccessor\.|ownconf\.|found=|force=|juju (run|st
 # These texts never reach a member of `connect` or `serve`.
 ELSEWHERE = {
     ("member/commands.py", "the cluster has no leader: see `hactl status`"): "only hactl asks for a switchover",
-    ("member/reporting/status_document.py", "see `hactl engine` there"): "only controllerd has workers",
-    ("status.py", "see `hactl jobs`"): "only controllerd has jobs",
-    ("status.py", "see `hactl machines`"): "only controllerd has machines",
-    ("member/policy/headline.py", "see `hactl engine`"): "only controllerd has workers",
-    ("member/policy/headline.py", "see `hactl status`"): "only the charm shows the headline",
-    ("cli/status_view.py", "see `hactl engine`"): "only controllerd has workers",
-    (
-        "cli/status_view.py",
-        (
-            'once those machines no longer exist: hactl sql --write --yes "DELETE FROM controller_dropped'
-            ' WHERE controller_id IN ({})"'
-        ),
-    ): "only hactl shows it",
-    (
-        "member/policy/reasons.py",
-        "wait for the charm to write it (see juju status); without a charm, call ownconf.write",
-    ): "it has a file",
 }
 
 
@@ -60,7 +44,7 @@ def test_mode_specific_terms_appear_only_in_the_remedy_sets():
     found = {
         (str(path.relative_to(LIBRARY)), text)
         for path in LIBRARY.rglob("*.py")
-        if path.name != "remedies.py"
+        if path.name not in ("remedies.py", "phrases.py", "catalogue.py")
         for text in texts_of(path)
         if OF_OTHERS.search(text)
     }
@@ -71,28 +55,28 @@ def test_mode_specific_terms_appear_only_in_the_remedy_sets():
 def test_connect_gets_the_remedies_of_a_member(tmp_path):
     member_conf.write(settings.parse(tmp_path, "127.0.0.1", ()), tmp_path, found=True)
 
-    assert remedies.for_mode(conf.parse((tmp_path / conf.FILE_NAME).read_text())) is remedies.STANDALONE
-    assert remedies.for_mode(NAMED) is remedies.CHARM
-    assert remedies.for_mode(msgspec.structs.replace(NAMED, application="")) is remedies.IN_PROCESS
+    assert phrases.for_mode(conf.parse((tmp_path / conf.FILE_NAME).read_text())) is phrases.STANDALONE
+    assert phrases.for_mode(NAMED) is phrases.CHARM
+    assert phrases.for_mode(msgspec.structs.replace(NAMED, application="")) is phrases.IN_PROCESS
 
 
-@pytest.mark.parametrize("remedy", dataclasses.astuple(remedies.STANDALONE))
+@pytest.mark.parametrize("remedy", dataclasses.astuple(phrases.STANDALONE))
 def test_remedy_of_a_member_names_only_arguments_of_connect(remedy):
     assert not OF_OTHERS.search(remedy)
     assert set(re.findall(r"`(\w+)`", remedy)) <= {"members", *settings.Options.__optional_keys__}
 
 
 def test_no_remedy_without_the_charm_names_hactl():
-    assert [remedy for remedy in dataclasses.astuple(remedies.IN_PROCESS) if "hactl" in remedy] == []
+    assert [remedy for remedy in dataclasses.astuple(phrases.IN_PROCESS) if "hactl" in remedy] == []
 
 
 def test_member_without_a_quorum_is_not_sent_to_a_command_that_needs_one():
     served = msgspec.structs.replace(NAMED, application="", changes=conf.Changes())
 
-    assert remedies.no_quorum(served, ["1", "2"], ["0", "1", "2"])[1].endswith(
+    assert remedies.no_quorum(served, ["1", "2"], ["0", "1", "2"]).remedy.endswith(
         "dbaccessor rebuild, which can lose writes"
     )
-    assert "remove-member" in remedies.not_responding(served, ["1"])[1]
+    assert "remove-member" in remedies.not_responding(served, ["1"]).remedy
 
 
 def test_several_members_that_have_not_joined_are_named_in_the_plural(tmp_path):
@@ -100,16 +84,16 @@ def test_several_members_that_have_not_joined_are_named_in_the_plural(tmp_path):
 
     advice = remedies.unjoined_members(conf.parse((tmp_path / conf.FILE_NAME).read_text()), ["db1"])
 
-    assert has_facts(advice, "members db2, db3", "not joined", "status")
+    assert has_facts(str(advice), "members db2, db3", "not joined", "status")
 
 
 def test_a_silent_member_is_not_called_a_controller():
     served = msgspec.structs.replace(NAMED, application="", changes=conf.Changes())
 
-    problem, remedy = remedies.not_responding(served, ["1"])
+    problem = remedies.not_responding(served, ["1"])
 
-    assert problem == "member 1 is not responding"
-    assert remedy.startswith("revive member 1, or")
+    assert problem.text == "member 1 is not responding"
+    assert problem.remedy.startswith("revive member 1, or")
 
 
 def test_member_whose_peers_answer_without_a_node_is_not_told_to_rebuild_first():
@@ -150,7 +134,7 @@ def test_new_unit_advises_a_repair_only_after_a_long_silence(seconds: float, adv
 def test_pending_unit_is_not_said_to_restore_a_quorum_that_needs_a_repair(members: str, voters: str, action: str):
     waiting = situations.conf(removed=("1", "2"), pending_units=("ha/5",), db_voters=tuple(voters))
 
-    problem, remedy = remedies.no_quorum(waiting, ["1", "2"], list(members))
+    problem = remedies.no_quorum(waiting, ["1", "2"], list(members))
 
-    assert "resume" not in problem
-    assert action in remedy
+    assert "resume" not in problem.text
+    assert action in problem.remedy

@@ -77,3 +77,18 @@ def test_node_without_a_log_admits_a_departed_peer_only_as_its_leader(peer: Peer
     facts = msgspec.structs.replace(OWN, leader=leader)
 
     assert (admission.check_hello(HELLO, facts, peer, departed=("1",)) is None) is served
+
+
+@pytest.mark.parametrize(
+    ("code", "reason", "is_expelled"),
+    [
+        ("lost", "in other words", True),
+        ("epoch", "member 2 has departed for good", False),
+        # 0.10.0 sends no code.
+        ("", "member 2 has departed for good", True),
+        ("", "the authority that signed the certificate of member 2 was replaced", True),
+        ("", "this node's database is not running", False),
+    ],
+)
+def test_code_of_a_refusal_decides_whether_a_member_is_expelled(code: str, reason: str, is_expelled: bool):
+    assert admission.is_expelled("2", Answer(accepted=False, reason=reason, code=code, leading=True)) == is_expelled

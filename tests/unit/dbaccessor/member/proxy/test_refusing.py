@@ -134,7 +134,7 @@ def test_batches_purpose_of_the_previous_version_is_refused(start, caplog, tls):
     with pytest.raises(RefusedByPeer, match="this version does not support that connection purpose") as refused:
         asyncio.run(zero.dialer.open_stream(one.name, "batches"))
 
-    assert refused.value.answer == msgspec.structs.replace(one.proxy.facts, accepted=False, reason=ANY)
+    assert refused.value.answer == msgspec.structs.replace(one.proxy.facts, accepted=False, reason=ANY, code="purpose")
     wait_for_log(caplog, "refused member 0 (batches)")
     near, far = connect(zero, one)  # All else goes on between them.
     near.close()

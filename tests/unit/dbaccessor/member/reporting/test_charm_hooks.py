@@ -14,10 +14,10 @@ from dbaccessor.conf import ControllerConf
 from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.cluster_view import ClusterView
-from dbaccessor.member.policy.headline import Headline, Line
 from dbaccessor.member.reporting import charm_hooks
 from dbaccessor.member.reporting.charm_hooks import CharmHooks, DisplayedStatus
 from dbaccessor.state.store import Store
+from dbaccessor.status import Headline, Line
 from fakes import jumping_loop
 from samples import situations
 

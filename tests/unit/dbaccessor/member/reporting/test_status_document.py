@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterable
 from types import SimpleNamespace
 from typing import Any
@@ -9,9 +10,11 @@ from typing import Any
 import msgspec
 import pytest
 
+from dbaccessor.cli import status_view
 from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.dqlite.protocol.connection import Member, Role
 from dbaccessor.member.cluster_view import ClusterView
+from dbaccessor.member.policy import headline
 from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import View
@@ -19,8 +22,9 @@ from dbaccessor.member.reporting import status_document
 from dbaccessor.network.dial import AddressBook
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.identity import Epoch, Known, controller_of
-from dbaccessor.status import Cluster, Stall, Workers
+from dbaccessor.status import Cluster, Stall, Status, Workers
 from message_facts import has_facts
+from samples import rewording
 from samples.situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
 from samples.statuses import typed
 
@@ -341,9 +345,44 @@ def test_stall_keeps_other_problems_and_does_not_advise_losing_the_quorum():
     _, problem, advice = stalled({0, 1})
 
     assert has_facts(problem, "stalled")
-    assert has_facts(advice, "controller 2 is not responding", "revive controller 2")
+    assert has_facts(advice, "controller 2 is not responding", "revive it")
     assert "stop" not in advice
 
 
 def test_stall_does_not_hide_a_lost_quorum():
     assert stalled({0}, leader="") == told({0})
+
+
+def test_rewording_changes_no_health_level_or_order(monkeypatch: pytest.MonkeyPatch):
+    troubles = (
+        {},
+        {0: {"stall": Stall(40)}},
+        {1: {"ailing": "its disk hangs"}},
+        {1: {"leader": ""}},
+        {1: {"workers": Workers(job_problem="job a failed")}},
+        {1: {"workers": Workers(problem="worker a keeps failing")}},
+    )
+    confs = (conf(units=UNITS), conf(departed=("1", "2")), conf(leaving=("2",)), conf(db_bind_addresses={"0": "::1"}))
+
+    def outcomes() -> Iterable[tuple[object, str]]:
+        for members, answering, leader, trouble, configuration, seconds in itertools.product(
+            (MEMBERS, MEMBERS[:1], MEMBERS[1:]),
+            ({0}, {0, 1}, {0, 1, 2}),
+            ("", *NAMES[:2]),
+            troubles,
+            confs,
+            (1.0, 600.0),
+        ):
+            section = section_of(view_of(ME, members, answering, leader, trouble, seconds), conf=configuration)
+            status = Status(state="serving", cluster=section)
+            lines = msgspec.structs.astuple(headline.summarize(status))
+            shown = [(line.level, [problem.code for problem in line.problems]) for line in lines]
+            yield (section.health, status_view.exit_code(status), section.restart_problem(), shown), lines[1].text
+
+    before, old_texts = zip(*outcomes(), strict=True)
+    rewording.reword_everything(monkeypatch)
+    after, new_texts = zip(*outcomes(), strict=True)
+
+    assert after == before
+    assert set(new_texts) != set(old_texts)
+    assert {level for *_, shown in before for level, _ in shown} == {"active", "waiting", "blocked"}
