@@ -7,7 +7,7 @@ import time
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.client.local_reads import fetched_copy, freshness, shared_state
+from dbaccessor.client.local_reads import fetched_copy, freshness
 from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults
 from dbaccessor.client.local_reads.reader import LOCAL_VERBS, LocalReader
 from dbaccessor.client.sync.session import Limits, Session
@@ -77,7 +77,7 @@ class LocalSession(Session):
             # `lasting` means that waiting does not help, unless the state is outdated. `state_at_start` may be, and
             # each later attempt to attach yields a new object. A count of too few voters is certainly outdated here:
             # the leader has counted enough, or the query would have run on a copy.
-            may_be_outdated = state is state_at_start or state.reason.startswith(shared_state.TOO_FEW_VOTERS)
+            may_be_outdated = state is state_at_start or state.lacks_voters
             if state.lasting and not may_be_outdated:
                 return f"local reads are unavailable: {state.reason}"
             if time.monotonic() >= deadline:
