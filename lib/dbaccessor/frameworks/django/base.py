@@ -42,6 +42,7 @@ class Features(features.DatabaseFeatures):
     test_db_allows_multiple_connections = True
     can_alter_table_drop_column = True
     can_return_columns_from_insert = True
+    supports_json_field = True  # Django's probe would take a lock timeout or a failover for a lack of support.
     max_query_params = _MAX_QUERY_PARAMS if django.VERSION >= (6,) else features.DatabaseFeatures.max_query_params
 
     @cached_property
@@ -141,17 +142,19 @@ class DatabaseWrapper(base.DatabaseWrapper):
     def get_connection_params(self) -> dict[str, Any]:
         name = self.settings_dict["NAME"] or connecting.DEFAULT_DATABASE
         options = {"foreign_keys": True, **self.settings_dict["OPTIONS"], "database": name}
-        mode = options.pop("transaction_mode", None) or "DEFERRED"
-        if str(mode).upper() not in ("DEFERRED", "IMMEDIATE", "EXCLUSIVE"):
+        mode = options.pop("transaction_mode", None)
+        if mode and str(mode).upper() not in ("DEFERRED", "IMMEDIATE", "EXCLUSIVE"):
             raise ImproperlyConfigured(f"invalid transaction_mode {mode!r}: use DEFERRED, IMMEDIATE or EXCLUSIVE")
-        options.pop("init_command", None)
+        # Django's own backend sets these two attributes here, and programs read and change them.
+        self.transaction_mode = str(mode).upper() if mode else None
+        self.init_commands = (options.pop("init_command", None) or "").split(";")
         return {**options, "check_same_thread": False}  # Django checks the thread itself.
 
     @async_unsafe
     def get_new_connection(self, conn_params: Mapping[str, Any]) -> dbapi.Connection:
         connection = dbapi.connect(**conn_params)
         connection.named_rows = False
-        connection.executescript(self.settings_dict["OPTIONS"].get("init_command") or "")
+        connection.executescript(";".join(self.init_commands))
         return connection
 
     def ensure_connection(self) -> None:
@@ -208,8 +211,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
                 raise
 
     def _start_transaction_under_autocommit(self) -> None:
-        mode = self.settings_dict["OPTIONS"].get("transaction_mode")
-        self.cursor().execute(f"BEGIN {mode.upper()}" if mode else "BEGIN")
+        self.cursor().execute(f"BEGIN {self.transaction_mode}" if self.transaction_mode else "BEGIN")
 
 
 def _convert_placeholders(sql: str, parameters: Parameters) -> str:

@@ -41,6 +41,30 @@ if not (child := os.fork()):
     os._exit(0)
 assert os.waitpid(child, 0)[1] == 0 and ask("SELECT a FROM t") == [("child",)]
 """
+ATTRIBUTES = """
+from django.db.backends.sqlite3 import base
+from django.test.utils import CaptureQueriesContext
+
+with_file = base.DatabaseWrapper({**connection.settings_dict, "NAME": "unused"})
+with_file.get_connection_params()
+connection.ensure_connection()
+assert [name for name in vars(with_file) if not hasattr(connection, name)] == []
+assert (connection.transaction_mode, connection.init_commands) == ("IMMEDIATE", with_file.init_commands)
+connection.transaction_mode = "EXCLUSIVE"
+with CaptureQueriesContext(connection) as queries, transaction.atomic():
+    pass
+assert queries[0]["sql"] == "BEGIN EXCLUSIVE"
+"""
+FEATURES_WHILE_LOCKED = """
+ask("PRAGMA busy_timeout = 0")
+other = connection.Database.connect(**json.loads(sys.argv[1]))
+other.execute("CREATE TABLE t (a)")
+connection.force_debug_cursor = True
+connection.queries_log.clear()
+features = {name: getattr(connection.features, name) for name in dir(connection.features)}
+assert features["supports_json_field"] and features["has_json_object_function"]
+assert connection.queries == []
+"""
 LIKE_SQLITE3 = """
 options.update(like_sqlite3=True, transaction_mode=None)
 other = connection.Database.connect(**json.loads(sys.argv[1]), autocommit=True)
@@ -144,6 +168,8 @@ assert ask("SELECT * FROM app_note") == [(1, 1, "5%", 0)]
     "story",
     [
         pytest.param(OPTIONS_AND_FORK, id="options of SQLite apply, and a fork gets its own connection"),
+        pytest.param(ATTRIBUTES, id="the connection has the attributes of Django's own, such as transaction_mode"),
+        pytest.param(FEATURES_WHILE_LOCKED, id="no feature depends on the write lock"),
         pytest.param(LIKE_SQLITE3, id="with like_sqlite3, a block reads from a snapshot"),
         pytest.param(LOST_IN_INNER_BLOCK, id="a block fails if the cleanup of an inner one loses the transaction"),
         pytest.param(LARGE_TABLE, id="a large table gains a field in place, and is never copied in vain"),
