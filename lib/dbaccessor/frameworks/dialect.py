@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from sqlalchemy import event, exc, pool
 from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteDialect, SQLiteExecutionContext
+from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.engine import URL, Connection, Engine
 
 from dbaccessor import dbapi
@@ -91,6 +92,7 @@ class Dialect(SQLiteDialect):
     driver = "sync"
     supports_statement_cache = True
     returns_native_bytes = True
+    colspecs = SQLiteDialect_pysqlite.colspecs  # These types implement `native_datetime`.
     statement_compiler = _Compiler
     execution_ctx_cls = _Context
 

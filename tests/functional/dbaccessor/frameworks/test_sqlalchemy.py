@@ -328,3 +328,20 @@ def test_floor_gives_an_integer_as_with_sqlite3(engine):
         row = connection.execute(sa.select(floor(-2.5), sa.literal(5.5) // 2, floor(1e30), floor(None))).one()
 
     assert repr(tuple(row)) == "(-3, 2, 1e+30, None)"
+
+
+@pytest.mark.filterwarnings("ignore:The default (date|datetime|timestamp) (adapter|converter)")
+@pytest.mark.parametrize("detect_types", [0, sqlite3.PARSE_DECLTYPES])
+def test_native_datetime_leaves_dates_to_the_driver_as_with_sqlite3(url, detect_types):
+    table = sa.Table("event", sa.MetaData(), sa.Column("day", sa.Date), sa.Column("moment", sa.TIMESTAMP))
+    moment = datetime.datetime.fromisoformat("2026-01-02 03:04:05")
+
+    def store_and_read(url):
+        arguments = {"detect_types": detect_types}
+        engine = sa.create_engine(url, native_datetime=True, connect_args=arguments, poolclass=sa.NullPool)
+        with engine.begin() as connection:
+            table.create(connection)
+            connection.execute(table.insert().values(day=moment.date(), moment=moment))
+            return connection.execute(sa.select(table, sa.cast(table.c.moment, sa.Text).label("stored"))).one()
+
+    assert store_and_read(url) == store_and_read("sqlite://")
