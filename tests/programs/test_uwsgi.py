@@ -92,3 +92,9 @@ def test_lazy_workers_serve_through_a_failover_and_a_reload(members):
 def test_connecting_in_the_master_logs_the_options_that_work(members):
     with serving(members):
         assert "may hang" in wait_for_log(members, REMEDY)
+
+
+def test_a_mounted_application_logs_the_option_that_works(members):
+    options = ("--lazy-apps", "--enable-threads", "--manage-script-name", "--mount", "/second=app.py")
+    with serving(members, *options):
+        assert "may hang" in wait_for_log(members, "--single-interpreter")

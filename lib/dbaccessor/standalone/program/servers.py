@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
 import sys
 from typing import Any, Final
@@ -11,14 +12,17 @@ _UWSGI_REMEDY: Final = "start uWSGI with --lazy-apps and --enable-threads"
 
 def find_problem(*, starts_member: bool) -> str | None:
     """Return why this process should not start a client, with the remedy."""
-    if getattr(sys.modules.get("mod_wsgi"), "application_group", ""):
-        # asyncio can confuse the event loops of two interpreters.
-        return (
-            "mod_wsgi runs this application in a subinterpreter, where dbaccessor may hang: set"
-            " `WSGIApplicationGroup %{GLOBAL}`"
-        )
     uwsgi: Any = sys.modules.get("uwsgi")
-    if not hasattr(uwsgi, "masterpid"):  # A program's own module may have the same name.
+    is_uwsgi = hasattr(uwsgi, "masterpid")  # A program's own module may have the same name.
+    if _is_subinterpreter():
+        # asyncio can confuse the event loops of two interpreters.
+        server, remedy = "the server", "run it in the main interpreter of its own process"
+        if is_uwsgi:
+            server, remedy = "uWSGI", "start uWSGI with --single-interpreter"
+        elif "mod_wsgi" in sys.modules:
+            server, remedy = "mod_wsgi", "set `WSGIApplicationGroup %{GLOBAL}`"
+        return f"{server} runs this application in a subinterpreter, where dbaccessor may hang: {remedy}"
+    if not is_uwsgi:
         return None
     if _will_fork(uwsgi):
         # uWSGI forks without regard for the GIL, which may then belong to a thread that the worker does not have.
@@ -26,6 +30,13 @@ def find_problem(*, starts_member: bool) -> str | None:
     if starts_member and not uwsgi.has_threads:
         return f"uWSGI suspends dbaccessor's threads between requests, so a crashed member stays down: {_UWSGI_REMEDY}"
     return None
+
+
+def _is_subinterpreter() -> bool:
+    declare = ctypes.PYFUNCTYPE(ctypes.c_void_p)
+    current = declare(("PyInterpreterState_Get", ctypes.pythonapi))
+    main = declare(("PyInterpreterState_Main", ctypes.pythonapi))
+    return bool(current() != main())
 
 
 def _will_fork(uwsgi: Any) -> bool:

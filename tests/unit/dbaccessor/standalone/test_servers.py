@@ -43,10 +43,14 @@ def test_a_programs_own_uwsgi_module_is_ignored(monkeypatch):
     assert servers.find_problem(starts_member=True) is None
 
 
-@pytest.mark.parametrize("group", ["", "example.com|/shop"])
-def test_mod_wsgi_subinterpreter_names_the_directive_that_works(monkeypatch, group):
-    monkeypatch.setitem(sys.modules, "mod_wsgi", types.SimpleNamespace(application_group=group))
+@pytest.mark.parametrize(
+    ("server", "remedy"),
+    [("mod_wsgi", "WSGIApplicationGroup"), ("uwsgi", "--single-interpreter"), ("other_server", "main interpreter")],
+)
+def test_a_subinterpreter_is_reported_with_the_servers_remedy(monkeypatch, server, remedy):
+    monkeypatch.setitem(sys.modules, server, types.SimpleNamespace(masterpid=lambda: OTHER_PID, has_threads=1))
+    assert servers.find_problem(starts_member=False) is None
 
-    problem = servers.find_problem(starts_member=False)
+    monkeypatch.setattr(servers, "_is_subinterpreter", lambda: True)
 
-    assert has_facts(problem, "WSGIApplicationGroup", "GLOBAL") if group else problem is None
+    assert has_facts(servers.find_problem(starts_member=False), "subinterpreter", remedy)
