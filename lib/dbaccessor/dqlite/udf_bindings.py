@@ -7,12 +7,13 @@ take the same arguments as sqlite3's.
 from __future__ import annotations
 
 import ctypes
+import threading
 from collections.abc import Callable
 from ctypes import CFUNCTYPE, POINTER, c_char_p, c_double, c_int, c_int64, c_void_p
 from typing import Any, Final
 
 from dbaccessor import errors
-from dbaccessor.dqlite.udf_limits import LIMITS
+from dbaccessor.dqlite.udf_limits import LIMITS, MAX_SMALL_BYTES
 
 _UTF8 = 1
 _DETERMINISTIC = 0x800
@@ -27,10 +28,26 @@ _FINISH: Final = CFUNCTYPE(None, c_void_p)
 _MAX_INT: Final = 2**31 - 1
 _MAX_BYTES_PER_CHARACTER: Final = 4  # In Python's memory.
 _AGGREGATE_BYTES: Final = 2048
+_MAX_CONSTANT_BYTES: Final = 1000
 _MAX_REASON_LENGTH: Final = 1000
+_as_pointer: Final = c_void_p.from_param
 
-# The address of a sqlite3_value, its type, and its size in bytes if it is text or a blob.
-_Argument = tuple[int, int, int]
+
+class _ThreadState(threading.local):
+    """The interpreter's state for one of the node's threads.
+
+    ctypes would create and destroy that state for each call, which takes longer than a typical function does.
+    """
+
+    is_kept = False
+
+    def keep(self) -> None:
+        """Keep the state permanently. The node's thread pool has a fixed size, and lasts as long as the process."""
+        ctypes.pythonapi.PyGILState_Ensure()
+        self.is_kept = True
+
+
+_THREAD_STATE: Final = _ThreadState()
 
 
 class Functions:
@@ -50,9 +67,15 @@ class Functions:
 
         self._create = declare("create_function", c_int, c_char_p, c_int, c_int, *[c_void_p] * 4)
         self._aggregate = declare("aggregate_context", c_void_p, c_int)
+        self._recall = library["sqlite3_get_auxdata"]  # Declared argument types would double the cost of a call.
+        self._recall.restype = c_char_p
+        self._remember = declare("set_auxdata", None, c_int, c_void_p, c_void_p)
+        self._allocate = ctypes.PYFUNCTYPE(c_void_p, c_int)(("sqlite3_malloc", library))
+        self._free = declare("free", None)
         self._type = declare("value_type", c_int)
         self._integer = declare("value_int64", c_int64)
         self._float = declare("value_double", c_double)
+        self._text_before_nul = declare("value_text", c_char_p)
         self._text = declare("value_text", c_void_p)
         self._blob = declare("value_blob", c_void_p)
         self._size = declare("value_bytes", c_int)
@@ -70,18 +93,31 @@ class Functions:
         return 0
 
     def create_function(
-        self, name: str, count: int, fn: Callable[..., object], *, deterministic: bool = False, expands: bool = False
+        self,
+        name: str,
+        count: int,
+        fn: Callable[..., object],
+        *,
+        deterministic: bool = False,
+        expands: bool = False,
+        constants: tuple[int, ...] = (),
     ) -> None:
         """Define a function. The first definition of a name wins, because open connections refer to it.
 
-        A function that `expands` can build a large result from small arguments.
+        A function that `expands` can build a large result from small arguments. `constants` are the positions of
+        strings that are usually the same for all rows, such as a time zone's name. They only affect speed.
         """
 
         def call(context: int, value_count: int, values: Any) -> None:
             try:
-                arguments, size_bytes = self._measure(values[:value_count])
-                with LIMITS.admit(size_bytes, expands=expands):
-                    self._return(context, fn(*self._read(arguments)))
+                if not _THREAD_STATE.is_kept:
+                    _THREAD_STATE.keep()
+                addresses = values[:value_count]
+                if not expands and (arguments := self._read_small(context, addresses, constants)) is not None:
+                    self._return(context, fn(*arguments))
+                    return
+                with LIMITS.admit(self._measure(addresses), expands=expands):
+                    self._return(context, fn(*map(self._read, addresses)))
             except BaseException as error:  # noqa: BLE001  # It must not reach C.
                 self._fail(name, context, error)
 
@@ -98,14 +134,17 @@ class Functions:
 
         def step(context: int, value_count: int, values: Any) -> None:
             try:
-                arguments, size_bytes = self._measure(values[:value_count])
+                if not _THREAD_STATE.is_kept:
+                    _THREAD_STATE.keep()
+                addresses = values[:value_count]
+                size_bytes = self._measure(addresses)
                 with LIMITS.admit(size_bytes):
                     state_bytes = min(_AGGREGATE_BYTES + _MAX_BYTES_PER_CHARACTER * size_bytes, _MAX_INT)
                     if (key := self._aggregate(context, state_bytes)) is None:
                         raise MemoryError
                     if key not in self._running:
                         self._running[key] = make()
-                    self._running[key].step(*self._read(arguments))
+                    self._running[key].step(*map(self._read, addresses))
             except BaseException as error:  # noqa: BLE001  # It must not reach C.
                 self._fail(name, context, error)
 
@@ -119,44 +158,63 @@ class Functions:
         self._defined.setdefault((name, count), (_UTF8, None, _CALL(step), _FINISH(finish)))
         self.for_sqlite3.insert(0, lambda db: db.create_aggregate(name, count, make))
 
-    def _measure(self, values: list[int]) -> tuple[list[_Argument], int]:
-        """Return the arguments without copying them, and the total size of their strings and blobs."""
-        arguments = []
+    def _measure(self, addresses: list[int]) -> int:
+        """Return the total size of the strings and blobs among these arguments, without copying them."""
+        return sum(self._size(address) for address in addresses if self._type(address) in (_TEXT, _BLOB))
+
+    def _read_small(self, context: int, addresses: list[int], constants: tuple[int, ...]) -> list[object] | None:
+        """Return the arguments with few calls to C. Return None if they are large, or contain a blob or a NUL."""
+        arguments: list[object] = []
         total_bytes = 0
-        for value in values:
-            kind = self._type(value)
-            size_bytes = self._size(value) if kind in (_TEXT, _BLOB) else 0
-            arguments.append((value, kind, size_bytes))
-            total_bytes += size_bytes
-        return arguments, total_bytes
+        recall = self._recall
+        context_pointer = _as_pointer(context)
+        for position, address in enumerate(addresses):
+            if position in constants and (data := recall(context_pointer, position)) is not None:
+                arguments.append(data.decode())
+            elif (kind := self._type(address)) == _TEXT:
+                size_bytes = self._size(address)
+                total_bytes += size_bytes
+                if total_bytes > MAX_SMALL_BYTES or len(data := self._text_before_nul(address)) != size_bytes:
+                    return None
+                if position in constants and size_bytes <= _MAX_CONSTANT_BYTES:
+                    self._store_constant(context, position, data)
+                arguments.append(data.decode())
+            elif kind == _NULL:
+                arguments.append(None)
+            elif kind == _BLOB:
+                return None
+            else:
+                arguments.append((self._integer if kind == _INTEGER else self._float)(address))
+        return arguments
 
-    def _read(self, arguments: list[_Argument]) -> list[object]:
-        return [self._value(*argument) for argument in arguments]
+    def _store_constant(self, context: int, position: int, data: bytes) -> None:
+        """Give SQLite a copy of the argument for `_recall`. SQLite frees the copy when the argument may change."""
+        if copy := self._allocate(len(data) + 1):
+            ctypes.memmove(copy, data + b"\0", len(data) + 1)
+            self._remember(context, position, copy, self._free)
 
-    def _value(self, value: int, kind: int, size_bytes: int) -> object:
+    def _read(self, address: int) -> object:
+        kind = self._type(address)
         if kind == _NULL:
             return None
         if kind in (_INTEGER, _FLOAT):
-            return (self._integer if kind == _INTEGER else self._float)(value)
-        address = (self._text if kind == _TEXT else self._blob)(value)
-        data = ctypes.string_at(address, size_bytes) if address else b""
+            return (self._integer if kind == _INTEGER else self._float)(address)
+        data_address = (self._text if kind == _TEXT else self._blob)(address)
+        data = ctypes.string_at(data_address, self._size(address)) if data_address else b""
         return data.decode() if kind == _TEXT else data
 
     def _return(self, context: int, value: object) -> None:
-        match value:
-            case None:
-                pass
-            case int() if -(2**63) <= value < 2**63:
-                self._return_integer(context, value)
-            case float():
-                self._return_float(context, value)
-            case str():
-                data = value.encode()
-                self._return_text(context, data, len(data), _TRANSIENT)
-            case bytes():
-                self._return_blob(context, value, len(value), _TRANSIENT)
-            case _:
-                raise TypeError(f"a value of type {type(value).__name__} cannot be stored")
+        if isinstance(value, int) and -(2**63) <= value < 2**63:
+            self._return_integer(context, value)
+        elif isinstance(value, str):
+            data = value.encode()
+            self._return_text(context, data, len(data), _TRANSIENT)
+        elif isinstance(value, float):
+            self._return_float(context, value)
+        elif isinstance(value, bytes):
+            self._return_blob(context, value, len(value), _TRANSIENT)
+        elif value is not None:
+            raise TypeError(f"a value of type {type(value).__name__} cannot be stored")
 
     def _fail(self, name: str, context: int, error: BaseException) -> None:
         reason = str(error) if isinstance(error, errors.Refused) else f"{type(error).__name__}: {error}"

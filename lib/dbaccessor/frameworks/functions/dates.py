@@ -6,9 +6,10 @@ Each function returns None for a value that is not a date or time. `zone` is the
 
 from __future__ import annotations
 
+import functools
 import operator
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from typing import Final, TypeVar
 from zoneinfo import ZoneInfo
@@ -20,72 +21,88 @@ _CLOCK: Final = r"(\d+):(\d+):(\d+)(?:\.(\d*))?"
 _TIME: Final = re.compile(_CLOCK)
 # Django ignores an offset at the end.
 _MOMENT: Final = re.compile(rf"(\d+)-(\d+)-(\d+)(?:\s+{_CLOCK}(?:[+-]\S*)?\s*)?")
+# What Django itself stores. Every Python's `fromisoformat` reads this as the slower, general code would.
+_STORED_MOMENT: Final = re.compile(r"\d\d\d\d-\d\d-\d\d(?: (?!24)\d\d:\d\d:\d\d(?:\.\d\d\d\d\d\d|)|)", re.ASCII)
+_DATE_LENGTH: Final = len("2000-01-01")
 _ZONE: Final = re.compile(r"[\w+/-]{1,64}", re.ASCII)
 _ZONE_WITH_OFFSET: Final = re.compile(r"(.{0,64})([+-])(\d\d|\d\d?:\d\d?)")
 _MICROSECOND: Final = timedelta(microseconds=1)
 
-_PARTS: Final[Mapping[str, Callable[[datetime], int]]] = {
-    "year": lambda moment: moment.year,
-    "iso_year": lambda moment: moment.isocalendar().year,
-    "quarter": lambda moment: (moment.month + 2) // 3,
-    "month": lambda moment: moment.month,
-    "week": lambda moment: moment.isocalendar().week,
-    "week_day": lambda moment: moment.isoweekday() % 7 + 1,  # Sunday is 1.
-    "iso_week_day": lambda moment: moment.isoweekday(),
-    "day": lambda moment: moment.day,
-    "hour": lambda moment: moment.hour,
-    "minute": lambda moment: moment.minute,
-    "second": lambda moment: moment.second,
-    "microsecond": lambda moment: moment.microsecond,
-}
-_FIRST_DAYS: Final[Mapping[str, Callable[[date], date]]] = {
-    "year": lambda day: date(day.year, 1, 1),
-    "quarter": lambda day: date(day.year, (day.month - 1) // 3 * 3 + 1, 1),
-    "month": lambda day: day.replace(day=1),
-    "week": lambda day: day - timedelta(days=day.weekday()),
-    "day": lambda day: day,
-}
-_CLOCK_FORMATS: Final = {"hour": "%H:00:00", "minute": "%H:%M:00", "second": "%H:%M:%S"}
+
+class _Choices(dict[str, _T]):
+    """The valid values of a function's first argument."""
+
+    def __missing__(self, name: object) -> _T:
+        raise ValueError(f"the first argument must be one of {', '.join(self)}")
+
+
+_PARTS: Final[_Choices[Callable[[datetime], int]]] = _Choices(
+    year=operator.attrgetter("year"),
+    iso_year=lambda moment: moment.isocalendar().year,
+    quarter=lambda moment: (moment.month + 2) // 3,
+    month=operator.attrgetter("month"),
+    week=lambda moment: moment.isocalendar().week,
+    week_day=lambda moment: moment.isoweekday() % 7 + 1,  # Sunday is 1.
+    iso_week_day=lambda moment: moment.isoweekday(),
+    day=operator.attrgetter("day"),
+    hour=operator.attrgetter("hour"),
+    minute=operator.attrgetter("minute"),
+    second=operator.attrgetter("second"),
+    microsecond=operator.attrgetter("microsecond"),
+)
+_FIRST_DAYS: Final[_Choices[Callable[[date], date]]] = _Choices(
+    year=lambda day: date(day.year, 1, 1),
+    quarter=lambda day: date(day.year, (day.month - 1) // 3 * 3 + 1, 1),
+    month=lambda day: date(day.year, day.month, 1),
+    week=lambda day: day - timedelta(day.weekday()),
+    day=lambda day: day,
+)
+_FIRST_TIMES: Final[_Choices[Callable[[datetime], time]]] = _Choices(
+    hour=lambda moment: time(moment.hour),
+    minute=lambda moment: time(moment.hour, moment.minute),
+    second=lambda moment: time(moment.hour, moment.minute, moment.second),
+)
 _SUMS: Final = {"+": operator.add, "-": operator.sub}
-_PRODUCTS: Final = {"*": operator.mul, "/": operator.truediv}
+_PRODUCTS: Final = _Choices({"*": operator.mul, "/": operator.truediv})
 
 
 def extract(part: str, value: object, zone: str | None = None, stored_zone: str | None = None) -> int | None:
     moment = _local_moment(value, zone, stored_zone)
-    return None if moment is None else _choose(_PARTS, part)(moment)
+    return None if moment is None else _PARTS[part](moment)
 
 
 def extract_from_time(part: str, value: object) -> int | None:
     moment = _time_of_day(value)
-    return None if moment is None else _choose(_PARTS, part)(moment)
+    return None if moment is None else _PARTS[part](moment)
 
 
 def truncate(unit: str, value: object, zone: str | None, stored_zone: str | None) -> str | None:
     """Return the date and time at which the value's `unit` begins."""
     if (moment := _local_moment(value, zone, stored_zone)) is None:
         return None
-    if unit in _CLOCK_FORMATS:
-        return f"{moment.date()} {moment.strftime(_CLOCK_FORMATS[unit])}"
-    return f"{_choose(_FIRST_DAYS, unit)(moment.date())} 00:00:00"
+    if unit in _FIRST_TIMES:
+        return f"{moment.date().isoformat()} {_FIRST_TIMES[unit](moment).isoformat()}"
+    return f"{_FIRST_DAYS[unit](moment.date()).isoformat()} 00:00:00"
 
 
 def truncate_to_date(unit: str, value: object, zone: str | None, stored_zone: str | None) -> str | None:
     moment = _local_moment(value, zone, stored_zone)
-    return None if moment is None else str(_choose(_FIRST_DAYS, unit)(moment.date()))
+    return None if moment is None else _FIRST_DAYS[unit](moment.date()).isoformat()
 
 
 def truncate_to_time(unit: str, value: object, zone: str | None, stored_zone: str | None) -> str | None:
     moment = _local_moment(value, zone, stored_zone) or _time_of_day(value)
-    return None if moment is None else moment.strftime(_choose(_CLOCK_FORMATS, unit))
+    return None if moment is None else _FIRST_TIMES[unit](moment).isoformat()
 
 
 def to_date(value: object, zone: str | None, stored_zone: str | None) -> str | None:
-    return truncate_to_date("day", value, zone, stored_zone)
+    moment = _local_moment(value, zone, stored_zone)
+    return None if moment is None else moment.date().isoformat()
 
 
 def to_time(value: object, zone: str | None, stored_zone: str | None) -> str | None:
     moment = _local_moment(value, zone, stored_zone)
-    return None if moment is None else str(moment.time())
+    return None if moment is None else moment.time().isoformat()
 
 
 def subtract_moments(left: object, right: object) -> int | None:
@@ -107,7 +124,7 @@ def combine(sign: str | None, left: object, right: object) -> object:
     # Python would repeat a string, to any length.
     if not isinstance(left, int | float) or not isinstance(right, int | float):
         raise TypeError("only numbers and durations can be multiplied or divided")
-    return _choose(_PRODUCTS, sign)(left, right)
+    return _PRODUCTS[sign](left, right)
 
 
 def _term(value: object) -> timedelta | date | None:
@@ -125,12 +142,21 @@ def _local_moment(value: object, zone: str | None = None, stored_zone: str | Non
         return None if moment is None else datetime.combine(moment, time())
     if zone is None or zone == stored_zone:
         return moment
-    stored_zone = stored_zone or "UTC"
+    offset, source, target = _find_conversion(zone, stored_zone or "UTC")
+    if offset:
+        moment += offset
+    return datetime.combine(moment, moment.time(), source).astimezone(target)  # `replace` is much slower.
+
+
+@functools.lru_cache(128)
+def _find_conversion(zone: str, stored_zone: str) -> tuple[timedelta, ZoneInfo, ZoneInfo]:
+    """Return the offset at the end of a name such as UTC+03:00, and the zones to convert from and to."""
+    shift = timedelta()
     if with_offset := _ZONE_WITH_OFFSET.fullmatch(zone):
         zone, sign, offset = with_offset.groups()
         hours, _, minutes = offset.partition(":")
-        moment = _SUMS[sign](moment, timedelta(hours=int(hours), minutes=int(minutes or 0)))
-    return moment.replace(tzinfo=_find_zone(stored_zone)).astimezone(_find_zone(zone or stored_zone))
+        shift = _SUMS[sign](shift, timedelta(hours=int(hours), minutes=int(minutes or 0)))
+    return shift, _find_zone(stored_zone), _find_zone(zone or stored_zone)
 
 
 def _find_zone(name: str) -> ZoneInfo:
@@ -141,10 +167,12 @@ def _find_zone(name: str) -> ZoneInfo:
 
 def _parse(value: object) -> date | None:
     """Return a datetime, or a date if the text has no time."""
-    if (fields := _fields(_MOMENT, value)) is None:
-        return None
-    year, month, day, hour, *rest = fields
     try:
+        if isinstance(value, str) and _STORED_MOMENT.fullmatch(value):
+            return date.fromisoformat(value) if len(value) == _DATE_LENGTH else datetime.fromisoformat(value)
+        if (fields := _fields(_MOMENT, value)) is None:
+            return None
+        year, month, day, hour, *rest = fields
         parsed = date(int(year), int(month), int(day))
         return parsed if not hour else datetime.combine(parsed, _clock(hour, *rest))
     except (ValueError, OverflowError):
@@ -170,9 +198,3 @@ def _fields(pattern: re.Pattern[str], value: object) -> tuple[str, ...] | None:
 
 def _clock(hour: str, minute: str, second: str, fraction: str) -> time:
     return time(int(hour), int(minute), int(second), int(fraction[:6].ljust(6, "0")))
-
-
-def _choose(choices: Mapping[str, _T], name: str) -> _T:
-    if name not in choices:
-        raise ValueError(f"the first argument must be one of {', '.join(choices)}")
-    return choices[name]

@@ -25,9 +25,11 @@ MOMENTS = (
     "2026-06-15 12:00:00.1234567+02:00",
     "2026-06-15 12:00:00-05",
     "0002-01-01 00:00:00",
+    "2026-06-15 12:00:00.123+02",
 )
 TIMES = ("00:00:00", "23:59:59.999999", "7:08:09.25")
 OTHERS = (None, "", "soon", "2026-02-30", "2026-06-15T12:00:00", "25:00:00", 20260615, 1.5, b"2026-06-15")
+OTHERS += ("2026-06-15 24:00:00", "2026-06-15 23:59:60", "2026-02-30 00:00:00", "2026-W25-1", "0000-01-01")
 VALUES = (*DATES, *MOMENTS, *TIMES, *OTHERS)
 ZONES = (None, "UTC", "Europe/Berlin", "Asia/Kathmandu", "America/Port-au-Prince", "Etc/GMT+3", "Etc/GMT-10")
 ZONES += ("UTC+03:00", "UTC-09:30", "+3:00", "-11")
@@ -62,7 +64,7 @@ ARGUMENTS = {
 
 @pytest.fixture
 def ours():
-    def create_function(name, count, fn, *, deterministic=False, expands=False):
+    def create_function(name, count, fn, *, deterministic=False, expands=False, constants=()):
         db.create_function(name, count, fn, deterministic=deterministic)
 
     with contextlib.closing(sqlite3.connect(":memory:")) as db:
