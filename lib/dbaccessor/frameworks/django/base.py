@@ -19,12 +19,14 @@ from django.utils.functional import cached_property
 from dbaccessor import dbapi
 from dbaccessor.dbapi import connecting
 from dbaccessor.dqlite import udf_loader
+from dbaccessor.frameworks.django import converters
 from dbaccessor.frameworks.django.schema import SchemaEditor
 from dbaccessor.sql import internal_tables
 from dbaccessor.sql.parameters import Parameters
 
 # Django 6 would size its batches by the parameter limit, and `bulk_update` would then exceed the statement limit.
 _MAX_QUERY_PARAMS = 8000
+_DEFAULT_OPTIONS = {"foreign_keys": True, "detect_types": sqlite3.PARSE_DECLTYPES | sqlite3.PARSE_COLNAMES}
 _QUOTES_IN_JSON_PATHS = {
     "SQLite does not parse escaped double quotes in the JSON path notation": {
         "model_fields.test_jsonfield.TestQuerying.test_lookups_special_chars_double_quotes"
@@ -63,6 +65,9 @@ class Introspection(introspection.DatabaseIntrospection):
 
 
 class Operations(operations.DatabaseOperations):
+    def compiler(self, compiler_name: str) -> Any:
+        return converters.adapt_compiler(super().compiler(compiler_name))
+
     def _quote_params_for_last_executed_query(self, params: Sequence[object]) -> tuple[object, ...]:
         """Quote values for the debug log. Django would ask the database, which costs a request for each query."""
         with contextlib.closing(sqlite3.connect(":memory:")) as local:
@@ -109,12 +114,13 @@ class Client(client.BaseDatabaseClient):
 class Cursor(dbapi.Cursor):
     """A cursor that accepts Django's placeholders, `%s` and `%(name)s`."""
 
+    skips_converters = False
+
     def execute(self, sql: str, parameters: Parameters | None = None) -> dbapi.Cursor:
-        return (
-            super().execute(sql)
-            if parameters is None
-            else super().execute(_convert_placeholders(sql, parameters), parameters)
-        )
+        if parameters is not None:
+            sql = _convert_placeholders(sql, parameters)
+        with converters.disabled(self.connection) if self.skips_converters else contextlib.nullcontext():
+            return super().execute(sql, () if parameters is None else parameters)
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> dbapi.Cursor:
         parameter_sets = list(many)
@@ -138,10 +144,11 @@ class DatabaseWrapper(base.DatabaseWrapper):
     SchemaEditorClass = SchemaEditor
     connection: Any
     _rolled_back_to: str | None = None
+    skips_converters = False
 
     def get_connection_params(self) -> dict[str, Any]:
         name = self.settings_dict["NAME"] or connecting.DEFAULT_DATABASE
-        options = {"foreign_keys": True, **self.settings_dict["OPTIONS"], "database": name}
+        options = {**_DEFAULT_OPTIONS, **self.settings_dict["OPTIONS"], "database": name}
         mode = options.pop("transaction_mode", None)
         if mode and str(mode).upper() not in ("DEFERRED", "IMMEDIATE", "EXCLUSIVE"):
             raise ImproperlyConfigured(f"invalid transaction_mode {mode!r}: use DEFERRED, IMMEDIATE or EXCLUSIVE")
@@ -176,7 +183,9 @@ class DatabaseWrapper(base.DatabaseWrapper):
             return tuple(map(int, self.connection.execute("SELECT sqlite_version()").scalar().split(".")))
 
     def create_cursor(self, name: str | None = None) -> Any:
-        return self.connection.cursor(Cursor)
+        cursor = self.connection.cursor(Cursor)
+        cursor.skips_converters = self.skips_converters
+        return cursor
 
     def is_in_memory_db(self) -> bool:
         return False

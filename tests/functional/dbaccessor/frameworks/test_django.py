@@ -65,6 +65,39 @@ features = {name: getattr(connection.features, name) for name in dir(connection.
 assert features["supports_json_field"] and features["has_json_object_function"]
 assert connection.queries == []
 """
+RAW_DATES = """
+import datetime
+from django.db.backends.sqlite3 import base
+from django.db.models.expressions import RawSQL
+from dbaccessor.dbapi import conversion
+
+class Event(models.Model):
+    moment = models.DateTimeField(null=True)
+    day = models.DateField(null=True)
+    clock = models.TimeField(null=True)
+    done = models.BooleanField(null=True)
+    class Meta:
+        app_label = "app"
+
+moment = datetime.datetime(2026, 1, 2, 3, 4, 5, 6)
+with_file = base.DatabaseWrapper({**connection.settings_dict, "NAME": ":memory:", "OPTIONS": {}})
+results = []
+for wrapper in (with_file, connection):
+    cursor = wrapper.cursor()
+    cursor.execute(wrapper.schema_editor().table_sql(Event)[0])
+    cursor.execute("INSERT INTO app_event VALUES (1, %s, %s, %s, 1)", [moment, moment.date(), str(moment.time())])
+    cursor.execute("INSERT INTO app_event (id) VALUES (2)")
+    results.append(repr(cursor.execute('SELECT *, max(day) AS "last [date]" FROM app_event GROUP BY id').fetchall()))
+assert results[0] == results[1], results
+first = Event.objects.filter(pk=1)
+assert first.extra(select={"raw": "day"}).get().raw == moment.date()
+assert first.annotate(raw=RawSQL("day", ())).get().raw == moment.date()
+assert Event.objects.raw("SELECT id, day AS raw FROM app_event")[0].raw == moment.date()
+
+conversion.find_converter = None  # The ORM's own queries must not need it.
+assert list(first.values_list("day", "clock", "done").iterator()) == [(moment.date(), moment.time(), True)]
+Event.objects.create()
+"""
 LIKE_SQLITE3 = """
 options.update(like_sqlite3=True, transaction_mode=None)
 other = connection.Database.connect(**json.loads(sys.argv[1]), autocommit=True)
@@ -170,6 +203,7 @@ assert ask("SELECT * FROM app_note") == [(1, 1, "5%", 0)]
         pytest.param(OPTIONS_AND_FORK, id="options of SQLite apply, and a fork gets its own connection"),
         pytest.param(ATTRIBUTES, id="the connection has the attributes of Django's own, such as transaction_mode"),
         pytest.param(FEATURES_WHILE_LOCKED, id="no feature depends on the write lock"),
+        pytest.param(RAW_DATES, id="raw SQL returns dates as with a file, at no cost to the ORM"),
         pytest.param(LIKE_SQLITE3, id="with like_sqlite3, a block reads from a snapshot"),
         pytest.param(LOST_IN_INNER_BLOCK, id="a block fails if the cleanup of an inner one loses the transaction"),
         pytest.param(LARGE_TABLE, id="a large table gains a field in place, and is never copied in vain"),
