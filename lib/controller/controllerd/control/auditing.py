@@ -9,10 +9,10 @@ from typing import Any, Final
 from controller.controllerd.control.routes import Handlers
 from controller.domain.history import events
 from controller.domain.history.events import Kind
-from controller.domain.history.sql_text import without_values
 from controller.scheduler.listing import format_time
 from controller.unit import unix_http
 from controller.unit.unix_http import Handler, Response
+from dbaccessor.sql.sql_text import without_values
 from dbaccessor.status import without_node_ids
 from dbaccessor.support import decoding
 

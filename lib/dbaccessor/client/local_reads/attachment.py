@@ -26,14 +26,14 @@ from dbaccessor import errors
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.local_reads import forks, library
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
-from dbaccessor.client.sync import background_logs, loop_thread
+from dbaccessor.client.sync import loop_thread
 from dbaccessor.client.sync.client import Client
 from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.sql import statements
 from dbaccessor.state import status_socket
 from dbaccessor.state.hint_socket import LeaderHasBuild, LeaderQuery, Question
 from dbaccessor.status import LocalReads, Status
-from dbaccessor.support import decoding
+from dbaccessor.support import background_logs, decoding
 
 log = logging.getLogger("dbaccessor.localreads.reader")  # The manual documents the parent logger.
 

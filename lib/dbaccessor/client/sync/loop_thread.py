@@ -13,7 +13,7 @@ import threading
 from concurrent.futures import Future
 from typing import TypeVar
 
-from dbaccessor.client.sync import background_logs
+from dbaccessor.support import background_logs
 
 _T = TypeVar("_T")
 

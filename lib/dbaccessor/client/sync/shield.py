@@ -12,8 +12,7 @@ import threading
 from collections.abc import Callable
 from typing import TypeVar
 
-from dbaccessor.client.sync import background_logs
-from dbaccessor.support import interruptions
+from dbaccessor.support import background_logs, interruptions
 
 _T = TypeVar("_T")
 

@@ -13,7 +13,6 @@ from dbaccessor import errors
 from dbaccessor.client.local_reads import attachment, library
 from dbaccessor.client.local_reads.reader import LocalReader
 from dbaccessor.client.local_transactions.overlays import Overlays
-from dbaccessor.client.sync import background_logs
 from dbaccessor.client.sync.client import Client
 from dbaccessor.dqlite import library_file
 from dbaccessor.standalone import member_client
@@ -24,7 +23,7 @@ from dbaccessor.standalone.settings import Settings, check_database
 from dbaccessor.standalone.wait_warnings import WaitWarnings
 from dbaccessor.state.hint_socket import HasDatabase
 from dbaccessor.status import without_node_ids
-from dbaccessor.support import fork_hooks
+from dbaccessor.support import background_logs, fork_hooks
 
 _PAUSE_SECONDS = 0.05
 _LOG_SECONDS = 2.0

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import __version__, errors
-from dbaccessor.client.sync import background_logs, loop_thread
+from dbaccessor.client.sync import loop_thread
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.standalone import member_client, sockets
 from dbaccessor.standalone.member_client import ask as ask
@@ -26,7 +26,7 @@ from dbaccessor.standalone.messages import Ending, Goodbye, Hello, Log, Message,
 from dbaccessor.standalone.program import launching
 from dbaccessor.standalone.settings import Settings, pack
 from dbaccessor.state import directory_lock, socket_codec
-from dbaccessor.support import fork_hooks
+from dbaccessor.support import background_logs, fork_hooks
 
 log = logging.getLogger(__name__)
 

@@ -35,9 +35,9 @@ CHANGES = (
     ),
     Change(
         "the history keeps the values of a statement",
-        "controller.domain.history.sql_text:_may_be_value",
+        "dbaccessor.sql.sql_text:_may_be_value",
         "lambda token, before: False",
-        "tests/unit/controller/domain/history/test_sql_text.py::test_without_values_keeps_no_literal_and_no_comment",
+        "tests/unit/dbaccessor/sql/test_sql_text.py::test_without_values_keeps_no_literal_and_no_comment",
     ),
     Change(
         "a trial runs a patch that removes a column of the installed version",

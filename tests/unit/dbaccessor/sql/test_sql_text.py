@@ -2,7 +2,7 @@
 
 import pytest
 
-from controller.domain.history import sql_text
+from dbaccessor.sql import sql_text
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from dbaccessor.client.sync import background_logs
+from dbaccessor.support import background_logs
 from injection.log_pipe import LogPipe
 from system import preloaded
 
@@ -33,7 +33,7 @@ def test_records_that_a_stalled_handler_misses_are_counted(caplog, monkeypatch):
 def test_program_exits_although_its_stderr_is_stalled(tmp_path, setup):
     program = f"""
 import logging
-from dbaccessor.client.sync import background_logs
+from dbaccessor.support import background_logs
 {setup}
 with background_logs.deferred():
     background_logs.watch(logging.getLogger("dbaccessor.stalled")).warning("the member has crashed")
