@@ -57,6 +57,13 @@ def watch(logger: logging.Logger) -> logging.Logger:
     return logger
 
 
+def warn(logger: logging.Logger, message: str, *arguments: object) -> None:
+    """Log a warning that another thread passes to the handlers, whichever thread calls this."""
+    if logger.isEnabledFor(logging.WARNING):
+        path, line, function, _ = logger.findCaller(stacklevel=2)
+        _defer(logger.makeRecord(logger.name, logging.WARNING, path, line, message, arguments, None, function))
+
+
 def flush(seconds: float) -> None:
     """Wait up to `seconds` until all records have reached the handlers."""
     deadline = time.monotonic() + seconds
@@ -70,10 +77,14 @@ def flush(seconds: float) -> None:
 def _filter_record(record: logging.LogRecord) -> bool:
     if threading.get_ident() not in _threads:
         return True
+    _defer(record)
+    return False
+
+
+def _defer(record: logging.LogRecord) -> None:
     _records.put(record)
     if not _forwarder:
         _start()
-    return False
 
 
 def _start() -> bool:

@@ -14,6 +14,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Member, Query, Role
 from dbaccessor.dqlite.protocol.results import Result, Rows
+from dbaccessor.dqlite.protocol.slow_log import SlowLog
 from dbaccessor.network.raft_terms import LocalTerms
 
 # The fate of the next batch: None applies it normally, and an error is raised before or after applying it.
@@ -68,6 +69,7 @@ class SqliteConnection:
     def __init__(self, node: SqliteNode) -> None:
         self.node = node
         self.usable = True
+        self.slow_log = SlowLog()
 
     def close(self) -> None:
         self.usable = False

@@ -188,6 +188,7 @@ class Pool:
 
     def release(self, connection: Connection) -> None:
         """Keep the connection for the next user, or drop it if an error has made it unusable."""
+        connection.slow_log.end_transaction()
         if not connection.usable or self.closed:
             self.drop(connection)
             return
@@ -269,6 +270,7 @@ class Pool:
         loop = asyncio.get_running_loop()
         led_at = loop.time()
         while connection.waiting:
+            connection.slow_log.check()
             leader = await self._connector.leader_name(deadline=loop.time() + _ASK_SECONDS)
             if leader == connection.name:
                 led_at = loop.time()

@@ -56,6 +56,7 @@ async def commit(
     )
     sql = f"BEGIN IMMEDIATE; SHARE {math.ceil(limit_seconds * 1000)} {_without_last_comment(call.sql)}; {mark_sql}"
     request = wire.Request(wire.RequestType.EXEC_SQL, (0, sql), call.params, wire.SHARES)
+    connection.slow_log.begin_statement(call.sql)
     if returning:
         return await _commit_returning(connection, request, call, mark, deadline_seconds)
     data = encode(request)

@@ -150,6 +150,7 @@ class Client:
 
     def release(self, connection: SyncConnection, database: str, writes: bool) -> None:
         """Keep a connection that has no open transaction for the next caller."""
+        connection.slow_log.end_transaction()
         with self._lock:
             self._writing.pop(connection, None)
             if self._closed.is_set() or time.monotonic() >= connection.expires_at:
@@ -236,6 +237,7 @@ class Client:
                 idle_limits = self._writing.copy()
             for connection, idle_limit_seconds in idle_limits.items():
                 connection.beat(idle_limit_seconds)
+                connection.slow_log.check()
                 if not connection.usable:
                     self._writing.pop(connection, None)
                     if (on_lost := connection.on_lost) is not None:

@@ -204,6 +204,7 @@ class SyncConnection(BaseConnection):
             raise Disconnected("timed out waiting for a response")
 
     def _check_slow(self) -> None:
+        self.slow_log.check()
         self._check_deadline()
         if (leader := self._find_leader()) == self.name:
             self.led_at = time.monotonic()

@@ -1,4 +1,4 @@
-"""The history keeps a statement's structure, but none of its values."""
+"""The history and the log keep a statement's structure, but none of its values."""
 
 import pytest
 
@@ -19,8 +19,27 @@ from dbaccessor.sql import sql_text
             "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(ABORT, secret); SELECT 'secret'; END",
             "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(ABORT, ?) SELECT ? END",
         ),
+        (
+            'SELECT "t"."a" FROM "t" JOIN "u" WHERE "u"."b" = "secret" OR 1."secret"',
+            'SELECT "t"."a" FROM "t" JOIN "u" WHERE "u"."b" = ? OR ??',
+        ),
         ("INSERT INTO t VALUES ('secret", "an unparsable statement"),
     ],
 )
 def test_without_values_keeps_no_literal_and_no_comment(sql, kept):
     assert sql_text.without_values(sql) == kept
+
+
+@pytest.mark.parametrize("quoting", ["'{}'", '"{}"', "`{}`", "[{}]", "/* {} */ 1"])
+def test_summarize_hides_a_long_value_at_which_it_cuts(quoting):
+    summary = sql_text.summarize(f"UPDATE t SET a = {quoting.format('secret ' * 9000)}")
+
+    assert summary.startswith("UPDATE t SET a =")
+    assert "secret" not in summary
+
+
+def test_summarize_is_short_and_printable():
+    summary = sql_text.summarize('UPDATE "\x1b[2J" SET ' + "a = b, " * 9000)
+
+    assert summary.isprintable()
+    assert len(summary) <= 1000
