@@ -11,6 +11,7 @@ import contextlib
 import json
 import os
 import socket
+import sys
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -22,6 +23,7 @@ from controller.scheduler.limits import Limits
 from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.aio.database import Transaction
+from dbaccessor.dqlite.protocol import slow_log
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import statements
 from dbaccessor.sql.statements import Kind, Statement
@@ -32,6 +34,7 @@ TRANSACTION_SECONDS = 300.0
 
 _LOCK_SECONDS = 10.0
 _ROWS_PER_LINE: Final = 200
+_PID_BYTES: Final = 4  # The first field of `struct ucred`.
 # A statement is retried only once after the leader is lost, because the statement itself may have crashed it.
 _MAX_ATTEMPTS: Final = 2
 _PARSER_THREAD: Final = ThreadPoolExecutor(max_workers=1, thread_name_prefix="job-statements")
@@ -72,11 +75,13 @@ class _RollBack(Exception):
 
 
 @contextlib.asynccontextmanager
-async def serving(database: FencedDatabase | None = None, limits: Limits | None = None) -> AsyncIterator[socket.socket]:
+async def serving(
+    database: FencedDatabase | None = None, limits: Limits | None = None, job: str = ""
+) -> AsyncIterator[socket.socket]:
     """Serve the database connections of one run during this block, which gets the job's end of the dial socket.
 
     Without the arguments, as in the trial of a package, every connection is refused. The end of the block rolls back
-    the transactions that are still open.
+    the transactions that are still open. The status and the log attribute them to `job`.
     """
     loop = asyncio.get_running_loop()
     tasks: set[asyncio.Task[None]] = set()
@@ -93,7 +98,7 @@ async def serving(database: FencedDatabase | None = None, limits: Limits | None 
                     os.close(descriptor)
                     continue
                 os.set_inheritable(descriptor, False)
-                task = loop.create_task(_serve(descriptor, database, limits, write_lock))
+                task = loop.create_task(_serve(descriptor, database, limits, write_lock, job))
                 tasks.add(task)
                 task.add_done_callback(tasks.discard)
 
@@ -110,12 +115,15 @@ async def serving(database: FencedDatabase | None = None, limits: Limits | None 
             await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _serve(descriptor: int, database: FencedDatabase, limits: Limits, write_lock: asyncio.Lock) -> None:
+async def _serve(descriptor: int, database: FencedDatabase, limits: Limits, write_lock: asyncio.Lock, job: str) -> None:
     with contextlib.suppress(*_CONNECTION_ERRORS):
         reader, writer = await asyncio.open_unix_connection(
             sock=socket.socket(fileno=descriptor), limit=messages.MAX_LINE_BYTES
         )
         try:
+            # The job has created the socket pair, so the kernel reports the job's process as the peer.
+            credentials = writer.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PID_BYTES)
+            slow_log.current_job.set(slow_log.Job(job, int.from_bytes(credentials, sys.byteorder)))
             await _JobConnection(_JobStream(reader, writer), database, limits, write_lock).serve()
         finally:
             writer.transport.abort()

@@ -243,7 +243,7 @@ class JobWorker:
             recording = asyncio.create_task(self._record_recovery(after_seconds=record.recovery_seconds))
         database = self._lease.fenced(self._services.databases.database(self._job.database))
         try:
-            async with broker.serving(database, self._assignment.limits) as dial:
+            async with broker.serving(database, self._assignment.limits, self._job.name) as dial:
                 return await self._services.launcher.run(
                     self._make_order(setup, record, run),
                     dial,

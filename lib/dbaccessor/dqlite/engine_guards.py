@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.dqlite.workarounds import reader_gate, size_limits, snapshot_check
+from dbaccessor.support.sanitize import plain
 
 log = logging.getLogger(__name__)
 
@@ -19,11 +20,13 @@ struct python {
     void (*report_slow_commit)(const char *database, size_t bytes, uint64_t milliseconds);
 };
 struct client_state { uint64_t id; uint64_t read; unsigned frames; bool is_running; };
+struct write_lock { uint64_t client, node, milliseconds; char database[136]; char socket[112]; };
 
 void dbaccessor_guard_node(dqlite_node *n, const struct python *callbacks);
 void dbaccessor_set_limits(int64_t memory, int64_t transaction, int64_t database, int64_t value, bool covers_database);
 size_t dbaccessor_list_clients(struct client_state *states, size_t capacity);
 void dbaccessor_end_read(uint64_t read);
+size_t dbaccessor_list_write_locks(struct write_lock *locks, size_t capacity);
 int dbaccessor_count_openings(void);
 uint64_t dbaccessor_openings(void);
 int dbaccessor_loop_clock(void);
@@ -31,6 +34,7 @@ uint64_t dbaccessor_count_commits(unsigned path);
 """
 _INTERNAL_ERROR: Final = 2  # SQLite's result code.
 _PATHS: Final = ("leader", "moved", "replica", "shared")  # `enum path` in engine/src/client.h.
+_MAX_LOCKS: Final = 64  # As in engine/src/write_locks.c.
 
 
 class Read(NamedTuple):
@@ -42,6 +46,14 @@ class Read(NamedTuple):
     token: int
     polls: int
     frames: int
+
+
+class HeldLock(NamedTuple):
+    """A write lock that has been held for at least a second. `socket` is the name of the holder's socket, or b""."""
+
+    database: str
+    seconds: float
+    socket: bytes
 
 
 class EngineGuards:
@@ -112,6 +124,20 @@ class EngineGuards:
     def end_read(self, token: int) -> None:
         """Abort a read that `long_reads` returned. Later reads on its connection fail with READER_ENDED."""
         self._c.dbaccessor_end_read(token)
+
+    def write_locks(self, dqlite_id: int) -> list[HeldLock]:
+        """Return the write locks on this node, as of its last tick. Any thread may call this."""
+        locks = self._ffi.new("struct write_lock[]", _MAX_LOCKS)
+        text = self._ffi.string
+        return [
+            HeldLock(
+                database=plain(text(lock.database).decode(errors="replace")),
+                seconds=lock.milliseconds / 1000,
+                socket=b"\0" + name if (name := text(lock.socket)) else b"",
+            )
+            for lock in locks[0 : self._c.dbaccessor_list_write_locks(locks, _MAX_LOCKS)]
+            if lock.node == dqlite_id
+        ]
 
     def clients(self) -> list[Any]:
         """Return a `struct client_state` for each client that has a database open."""

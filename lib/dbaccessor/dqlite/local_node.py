@@ -55,19 +55,27 @@ def bind_address(dqlite_id: int) -> str:
 def socket_pair() -> tuple[socket.socket, socket.socket]:
     """Return two connected sockets. The first has a name, by which a forked child recognises both."""
     ours, theirs = socket.socketpair()
-    ours.bind(f"\0{_PREFIX}link-{secrets.token_hex(8)}")
+    ours.bind(_new_link_name())
     return ours, theirs
 
 
+def _new_link_name() -> str:
+    return f"\0{_PREFIX}link-{secrets.token_hex(8)}"
+
+
 def is_internal_name(address: bytes | str) -> bool:
-    """Return whether a Unix socket with this address is a node's listener, or comes from `socket_pair`."""
+    """Return whether a Unix socket with this address is a node's listener, or one of our links to a node."""
     return isinstance(address, bytes) and address.startswith(f"\0{_PREFIX}".encode())
 
 
 async def open_socket(dqlite_id: int) -> socket.socket:
-    """Return a new non-blocking connection to the node with this id. Raises OSError."""
+    """Return a new non-blocking connection to the node with this id. Raises OSError.
+
+    The socket has a unique name, by which the engine reports the holder of a write lock.
+    """
     stream = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
+        stream.bind(_new_link_name())
         stream.setblocking(False)
         await asyncio.get_running_loop().sock_connect(stream, "\0" + bind_address(dqlite_id)[1:])
     except BaseException:

@@ -38,6 +38,7 @@ from dbaccessor.member.proxy.advertisement import Advertisement
 from dbaccessor.member.proxy.listening import Listening
 from dbaccessor.member.proxy.peer_news import PeerNews
 from dbaccessor.member.records import MemberRecords
+from dbaccessor.member.reporting import held_locks
 from dbaccessor.member.reporting.charm_hooks import CharmHooks
 from dbaccessor.member.reporting.metrics import Metrics
 from dbaccessor.member.reporting.status_document import StatusDocument
@@ -106,6 +107,7 @@ class Parts:
             terms=lambda: self.node.terms,
             data_dir=self.store.data_dir,
         )
+        self.proxy.admitted.held_locks = native.load().guards.write_locks
         self.listening = Listening(self.dialer, self.proxy)
         self.advertisement = Advertisement(
             dialer=self.dialer,
@@ -269,6 +271,7 @@ class Parts:
             disk=self.disk,
             wal=self._wal,
             drain=self.proxy.drain,
+            write_locks=lambda view: held_locks.collect(view, self.proxy.admitted),
             database_sizes=self.database_sizes,
             status_record=self.status_record,
             cluster_view=self.cluster_view,

@@ -22,7 +22,7 @@ from dbaccessor.network.lookup import Endpoint, family
 from dbaccessor.network.tls import tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.state.identity import Epoch, controller_of, node_name
-from dbaccessor.support import compatible_versions, transports
+from dbaccessor.support import compatible_versions, transports, write_locks
 from dbaccessor.support.text import host_port
 from dbaccessor.timing import Timing
 
@@ -175,6 +175,8 @@ class Dialer:
         """Return the frame for this Hello, with the caller's address, process and version added."""
         if self.hides_epoch:
             hello = msgspec.structs.replace(hello, cluster_uuid="", epoch=None, dropped=())
+        if hello.purpose == "client":
+            hello = msgspec.structs.replace(hello, origin=write_locks.own_origin())
         return handshake.encode(
             msgspec.structs.replace(
                 hello, address=self.address, process=self.process, program=self.program, version=__version__

@@ -56,6 +56,7 @@ class Pump:
 
     def __post_init__(self) -> None:
         self.inner.setblocking(False)
+        self.inner_name: object = self.inner.getsockname()
         self._loop = asyncio.get_running_loop()
         self._finished: asyncio.Future[bool] = self._loop.create_future()
         buffer, stream, inner = memoryview(bytearray(_CHUNK_BYTES)), self.outer.socket, self.inner

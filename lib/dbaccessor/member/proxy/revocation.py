@@ -20,15 +20,19 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
+import msgspec
+
+from dbaccessor.dqlite.engine_guards import HeldLock
 from dbaccessor.dqlite.protocol.unanswered import Activity
-from dbaccessor.member.proxy import admission
+from dbaccessor.member.proxy import admission, lock_holders
 from dbaccessor.member.proxy.busy_programs import Inquiry
 from dbaccessor.member.proxy.pump import Pump
 from dbaccessor.network import local_writers
 from dbaccessor.network.dial import Dialer
 from dbaccessor.network.handshake import CLIENT_PURPOSES, Answer, Hello
 from dbaccessor.network.tls import tls_contexts
-from dbaccessor.support import ticks
+from dbaccessor.support import ticks, write_locks
+from dbaccessor.support.write_locks import WriteLock
 
 POLL_SECONDS = 1.0
 # Close a connection if its client has not read any of a response for this long. This matches our own clients' default
@@ -77,7 +81,8 @@ class Admitted:
     `facts` returns the local node's current Answer, and `departed` the ids of the permanently removed controllers. For
     each connection that is closed, `count_and_log` is called with the address, a one-word label and a message.
     `timeout_factor` is greater than 1 on a slow network, and multiplies the time for which a client with a write lock
-    may be silent. `dialer` reaches the member of a silent program.
+    may be silent. `dialer` reaches the member of a silent program. `held_locks` returns the write locks of the node
+    with a Dqlite id.
     """
 
     facts: Callable[[], Awaitable[Answer]]
@@ -86,6 +91,7 @@ class Admitted:
     connections: dict[asyncio.Task[None], Accepted] = field(default_factory=dict)
     timeout_factor: float = 1.0
     dialer: Dialer | None = None
+    held_locks: Callable[[int], list[HeldLock]] = lambda _: []
     _inquiries: dict[Accepted, Inquiry] = field(default_factory=dict)
 
     def add(self, task: asyncio.Task[None], guest: Accepted) -> None:
@@ -99,6 +105,25 @@ class Admitted:
         """Return the number of client connections, excluding those of applications."""
         connections = (guest for guest in self.connections.values() if guest.peer is None or guest.peer.grant is None)
         return sum(guest.hello.purpose in CLIENT_PURPOSES for guest in connections)
+
+    def add_locks(self, own: Answer) -> Answer:
+        """Return the local member's Answer with its `write_locks` and `job_locks`. Any thread may call this."""
+        locks = tuple(
+            msgspec.structs.replace(holder, database=lock.database, seconds=int(lock.seconds))
+            for lock in lock_holders.longest(self.held_locks(own.dqlite_id))
+            if (holder := self._find_holder(lock, own)) is not None
+        )
+        return msgspec.structs.replace(own, write_locks=locks, job_locks=lock_holders.of_jobs())
+
+    def _find_holder(self, lock: HeldLock, own: Answer) -> WriteLock | None:
+        """Return the lock's holder, or None if it has just disconnected."""
+        if not lock.socket:
+            return lock_holders.of_this_process(own.controller_id)
+        guests = self.connections.copy().values()
+        return next((self._identify(g) for g in guests if g.pump and g.pump.inner_name == lock.socket), None)
+
+    def _identify(self, guest: Accepted) -> WriteLock:
+        return lock_holders.of_client(guest.ip, guest.hello, guest.peer, self.dialer.keyring if self.dialer else None)
 
     async def watch(self) -> None:
         """Close the connections of departed controllers, and of stuck or idle clients. Runs until cancelled."""
@@ -184,5 +209,8 @@ class Admitted:
 
     def _disconnect(self, task: asyncio.Task[None], guest: Accepted, label: str, reason: str) -> None:
         caller = guest.peer if guest.peer is not None else f"member {guest.hello.controller_id or '?'}"
+        pending = guest.pump.pending_responses if guest.pump is not None else None
+        if pending is not None and pending.holds_lock:
+            reason += f"; the write lock was held by {write_locks.describe_holder(self._identify(guest))}"
         self.count_and_log(guest.ip, label, f"closed a connection from {caller} ({guest.hello.purpose}): {reason}")
         task.cancel()

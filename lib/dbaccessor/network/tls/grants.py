@@ -24,6 +24,8 @@ from dbaccessor.support import decoding
 log = logging.getLogger(__name__)
 
 FILE_NAME: Final = "applications.json"
+# The application that owns each database, for reports only. It is a separate file because a Grant allows no new field.
+OWNERS_FILE_NAME: Final = "application-names.json"
 TABLE: Final = "controller_database_credential"
 CREATE_TABLE: Final = f"CREATE TABLE IF NOT EXISTS {TABLE} (digest TEXT NOT NULL PRIMARY KEY)"
 # The size limit for any database (`dbaccessor.dqlite.workarounds.size_limits`).
@@ -46,6 +48,14 @@ def digest(database: str, authority: str) -> str:
 
 def render(grants: Iterable[Grant]) -> bytes:
     return msgspec.json.encode(list(grants))
+
+
+def read_owners(directory: Path) -> dict[str, str]:
+    """Return the applications' names by database, or nothing if the file is missing or unparsable."""
+    try:
+        return decoding.from_json((directory / OWNERS_FILE_NAME).read_bytes(), dict[str, str])
+    except (OSError, msgspec.DecodeError):
+        return {}
 
 
 def read(directory: Path) -> tuple[Grant, ...]:

@@ -2,6 +2,7 @@
 
 import itertools
 import signal
+from pathlib import Path
 
 import pytest
 
@@ -116,3 +117,25 @@ def test_run_on_a_killed_controller_is_interrupted_and_a_failing_job_moves(three
     assert "job steady failed on controller" in three.status(bad)["cluster"]["problem"]
     three.wait(lambda: three.status(bad)["cluster"]["health"] == "healthy", "it has recovered", 90)
     assert_one_process_at_a_time_and_no_slot_twice(three)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_status_and_log_name_a_job_that_holds_a_write_lock(cluster, count):
+    program = """
+        @job(schema="CREATE TABLE t (x)")
+        def hoarder(run):
+            with run.db.transaction():
+                run.db.execute("INSERT INTO t VALUES ('secret')")
+                os.kill(os.getpid(), signal.SIGSTOP)
+    """
+    cluster.ready(count).install("work", "1", program)
+
+    cluster.wait(lambda: all(cluster.status(n)["write-locks"] for n in range(count)), "all show the lock")
+
+    locks = [cluster.status(n)["write-locks"][0] for n in range(count)]
+    assert {lock["job"] for lock in locks} == {"hoarder"}
+    assert "State:\tT" in Path(f"/proc/{locks[0]['pid']}/status").read_text()
+    log = cluster.root / f"{locks[0]['member']}.log"
+    cluster.wait(lambda: has_facts(log.read_text(), "of job hoarder", "INSERT INTO t VALUES (?)"), "the warning")
+    assert "secret'" not in log.read_text()

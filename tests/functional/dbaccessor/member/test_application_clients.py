@@ -8,13 +8,16 @@ import pytest
 import sqlalchemy
 
 import dbaccessor
-from clusters.applications import MEMBERS, elected_leader
+from clusters import hactl
+from clusters.applications import MEMBERS, Application, elected_leader, publish
 from clusters.applications import cluster as cluster
 from clusters.applications import shop as shop
 from clusters.applications import stack as stack
 from dbaccessor import dbapi
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
+from dbaccessor.network.tls import grants
 from dbaccessor.sql import marks
+from dbaccessor.support.write_locks import Origin
 from samples.certificate_authority import put
 
 
@@ -45,6 +48,26 @@ def test_sqlalchemy_reflects_migrates_and_searches(shop, stack):
 
         assert run("SELECT body FROM texts WHERE texts MATCH 'tea' AND body REGEXP '^g'").scalar() == "green tea"
         assert [column["name"] for column in sqlalchemy.inspect(connection).get_columns("t")] == ["x", "y"]
+
+
+def test_status_names_applications_that_hold_a_write_lock(shop, cluster, tmp_path, stack):
+    old = Application(cluster, tmp_path / "old", stack)
+    publish(cluster, shop.grant, old.grant)
+    for n in MEMBERS:
+        put(cluster.state_dir(n) / "tls" / grants.OWNERS_FILE_NAME, f'{{"{shop.database}": "shop"}}'.encode())
+    follower = (elected_leader(cluster) + 1) % len(MEMBERS)
+    links = shop.opened(origin=Origin("a\n\x1b[2J" + "x" * 9000, -1, "\u202eweb")), old.opened()
+
+    for link in links:
+        link.execute("BEGIN IMMEDIATE")
+    cluster.wait(lambda: len(cluster.status(follower)["write-locks"]) == 2, "both locks are reported")
+
+    locks = {lock["application"]: lock for lock in cluster.status(follower)["write-locks"]}
+    assert (locks["shop"]["database"], locks["shop"]["pid"]) == (shop.database, 0)
+    assert all(len(text) <= 64 and text.isprintable() for text in (locks["shop"]["program"], locks["shop"]["host"]))
+    assert locks[old.database]["address"] == links[1].stream.getsockname()[0]
+    assert "of application shop on" in hactl.run(cluster.state_dir(follower), "status").stdout
+    assert not shop.call("identity", controller_id="0")[1].write_locks
 
 
 @pytest.mark.long

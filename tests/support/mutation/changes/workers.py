@@ -34,6 +34,12 @@ CHANGES = (
         "tests/unit/controller/plugins/test_crashes.py::test_only_a_crash_in_the_plugin_counts",
     ),
     Change(
+        "the warning about a slow statement contains its values",
+        "dbaccessor.sql.sql_text:summarize",
+        "lambda sql: sql",
+        "tests/functional/dbaccessor/member/test_lock_holders.py::test_open_asyncio_transaction_warns_once",
+    ),
+    Change(
         "the history keeps the values of a statement",
         "dbaccessor.sql.sql_text:_may_be_value",
         "lambda token, before: False",

@@ -66,6 +66,7 @@ def test_an_application_gets_a_database_whose_name_the_charm_assigns(machine, se
     assert bag(served)["user"].endswith("@relation")
     assert machine.controllerd.databases.owners == {"app-shop": "shop"}
     assert [(grant.database, grant.max_mib) for grant in granted()] == [("app-shop", 1024)]
+    assert grants.read_owners(machine.tls) == {"app-shop": "shop"}
 
 
 def test_follower_publishes_its_own_endpoint(machine, served):
