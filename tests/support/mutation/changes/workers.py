@@ -34,10 +34,16 @@ CHANGES = (
         "tests/unit/controller/plugins/test_crashes.py::test_only_a_crash_in_the_plugin_counts",
     ),
     Change(
+        "the warning about a slow statement contains its values",
+        "dbaccessor.sql.sql_text:summarize",
+        "lambda sql: sql",
+        "tests/functional/dbaccessor/member/test_lock_holders.py::test_open_asyncio_transaction_warns_once",
+    ),
+    Change(
         "the history keeps the values of a statement",
-        "controller.domain.history.sql_text:_may_be_value",
+        "dbaccessor.sql.sql_text:_may_be_value",
         "lambda token, before: False",
-        "tests/unit/controller/domain/history/test_sql_text.py::test_without_values_keeps_no_literal_and_no_comment",
+        "tests/unit/dbaccessor/sql/test_sql_text.py::test_without_values_keeps_no_literal_and_no_comment",
     ),
     Change(
         "a trial runs a patch that removes a column of the installed version",
