@@ -95,6 +95,10 @@ struct client {
 	uint64_t read; /* The number of its present read, or 0. */
 	uint64_t read_to_end;
 	bool was_ended;
+
+	/* These belong to the thread of the loop (write_locks.c). */
+	raft_time locked_at;
+	struct write_lock *listed_lock;
 };
 
 extern struct python python;
@@ -135,6 +139,11 @@ void client_reads_remove(struct client *client);
 /* Note whether the client reads. Call this whenever a statement starts or ends. */
 void client_reads_update(struct client *client);
 void client_reads_end_if_asked(struct client *client);
+
+/* write_locks.c. Call these on the thread of the loop: before each statement, at each tick, and at the close. */
+void write_locks_note_statement(struct client *client);
+void write_locks_update(struct client *client);
+void write_locks_remove(struct client *client);
 
 /* Run a statement that the client itself may not send. */
 static inline int client_sql_run_own(struct client *client, sqlite3 *db, const char *sql)

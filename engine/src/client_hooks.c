@@ -82,6 +82,7 @@ static int on_open(struct gateway *gateway, struct db *database)
 static void on_close(struct gateway *gateway)
 {
 	client_reads_remove(gateway->host);
+	write_locks_remove(gateway->host);
 }
 
 /* If a query's mark asks for it, load the present schema before the query is compiled. Return false after an error.
@@ -146,6 +147,7 @@ static int on_submit(struct gateway *gateway, raft_io_async_work_cb done)
 		budget_cover_database(database_bytes);
 	}
 	client_transactions_note_position(client);
+	write_locks_note_statement(client);
 	client->work = gateway->work.work;
 	if (shared_commit_is_asked(client)) {
 		done = shared_commit_prepare(client, done);
@@ -157,6 +159,7 @@ static int on_submit(struct gateway *gateway, raft_io_async_work_cb done)
 static void on_tick(struct gateway *gateway)
 {
 	shared_commit_check_time(gateway->host);
+	write_locks_update(gateway->host);
 	client_reads_end_if_asked(gateway->host);
 }
 

@@ -18,6 +18,7 @@ from dbaccessor.problems.status_line import Line as Line
 from dbaccessor.support import previous_texts
 from dbaccessor.support.majority import quorum
 from dbaccessor.support.node_names import without_node_ids as without_node_ids
+from dbaccessor.support.write_locks import WriteLock
 
 SCHEMA = 1
 NOT_HA = (Code.NOT_HA, Code.TOO_FEW_MEMBERS, Code.GROWING)  # The cluster is healthy, but has one or two members.
@@ -217,6 +218,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     disk_free_bytes: int | None = None
     nearly_full: Sequence[DatabaseSize] = []  # The fullest database comes first.
     free_pages: Sequence[DatabaseSize] = []  # The database with the most free pages comes first.
+    write_locks: Sequence[WriteLock] = []  # The oldest lock comes first.
     certificate_expiry: str | None = None
     conf: Conf = Conf()
     cluster: Cluster | None = None

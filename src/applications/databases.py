@@ -405,8 +405,11 @@ def _write_grants(accesses: list[Access], max_mib: int | None) -> None:
     directory = paths.STATE_DIR / certificate_files.DIRECTORY
     if not accesses:
         (directory / grants.FILE_NAME).unlink(missing_ok=True)
+        (directory / grants.OWNERS_FILE_NAME).unlink(missing_ok=True)
         return
     max_mib = limit_mib(max_mib)
     new_grants = (grants.Grant(access.database, access.authority, max_mib, MAX_CONNECTIONS) for access in accesses)
     directory.mkdir(mode=0o700, exist_ok=True)
     files.replace(directory / grants.FILE_NAME, grants.render(new_grants))
+    owners = {access.database: access.owner for access in accesses}
+    files.replace(directory / grants.OWNERS_FILE_NAME, msgspec.json.encode(owners, order="sorted"))

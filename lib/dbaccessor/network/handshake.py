@@ -36,6 +36,7 @@ from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import Epoch
 from dbaccessor.status import DatabaseSize, Stall, Workers
 from dbaccessor.support import decoding
+from dbaccessor.support.write_locks import Origin, WriteLock
 
 MAGIC = b"HAC1"
 HEADER = struct.Struct("<4sI")
@@ -98,6 +99,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     is_extra: bool = False
     absence: str = ""
     program: Program | None = None
+    origin: Origin | None = None  # Set if the purpose is "client", except by 0.10.0.
     address: str = ""
     process: str = ""
     dropped: tuple[str, ...] = ()
@@ -202,6 +204,9 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     stall: Stall | None = None
     local_stall: Stall | None = None
     reports_stalls: bool = False
+    # The locks on this node, and this member's locks for jobs (`dbaccessor.member.proxy.lock_holders`).
+    write_locks: tuple[WriteLock, ...] = ()
+    job_locks: tuple[WriteLock, ...] = ()
 
 
 class Outcome(msgspec.Struct, frozen=True):

@@ -199,6 +199,8 @@ class Code(Definition):
         "see `dmesg` on the machine")
     NEARLY_FULL = (CAPACITY, ACTIVE, "database{s} {names} {is} over {percent}% full",
         "delete rows, or [can_raise?raise application-database-mib][is_at_maximum?move tables to another database]")
+    WRITE_LOCK_HELD = (WORKLOAD, ACTIVE, "database {database}: write lock held for {seconds} s by {holder}",
+        "if other writers are waiting, end that transaction or stop its program")
 
     # Lost, damaged and copied data
     DATA_LOST = (LOST_DATA, BLOCKED, _DATA_LOST,

@@ -264,6 +264,8 @@ class Transaction:
         if self._left() > 0:
             self._beat()
             connection = self._work.connection
+            if connection is not None:
+                connection.slow_log.check()
             if connection is not None and not connection.waiting:  # A pending request already serves as a heartbeat.
                 self._heartbeat = self._loop.create_task(self._send_heartbeat(connection))
             self._set_timer()

@@ -56,6 +56,7 @@ class ReplayableTransaction(Generic[_C]):
         self._must_confirm = False
         self._group_has_changed_rows = False
         self._lost_commits = 0
+        self._latest_sql = ""
 
     @property
     def retries_exhausted(self) -> bool:
@@ -224,6 +225,9 @@ class ReplayableTransaction(Generic[_C]):
     def _record_statement_kind(self, call: Call) -> None:
         self._wrote |= call.statement.kind is Kind.WRITE
         self._close_on_release |= call.statement.temporary
+        if self.connection is not None and call.statement.kind is not Kind.SAVEPOINT:
+            self._latest_sql = call.sql
+            self.connection.slow_log.note_latest(call.sql)
 
     async def _begin(self, deadline: float) -> _C:
         connection = await self._route.acquire(deadline)
@@ -233,6 +237,7 @@ class ReplayableTransaction(Generic[_C]):
                 await connection.execute("BEGIN", deadline_seconds=self._leader_check.seconds_left(deadline))
             else:
                 await self._lock(connection, deadline)
+                connection.slow_log.begin_transaction(self._latest_sql)
         except BaseException as error:
             if not (isinstance(error, errors.NotReady) and error.code & 0xFF == errors.BUSY):
                 connection.close()

@@ -23,6 +23,7 @@ from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenR
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
 from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
 from dbaccessor.client.sync.client import Client
+from dbaccessor.dqlite.protocol.slow_log import Stopwatch
 from dbaccessor.sql.rows import Rows
 from dbaccessor.status import LocalReads
 from dbaccessor.support import interruptions
@@ -105,6 +106,7 @@ class LocalReader:
         attachment.used_at = time.monotonic()
         if not replica_client.is_fresh(moment):
             return None
+        stopwatch = Stopwatch(database, query.statement.sql)
         try:
             pooled = self._pool.acquire(replica_client, database, query.definitions)
             if pooled is None:
@@ -115,6 +117,8 @@ class LocalReader:
             _raise_if_final(error, database, query)
             log.debug("sending %r to the leader: %s", query.statement.sql, error)
             return None
+        finally:
+            stopwatch.check()
         self._open_results.add(rows)
         return rows
 

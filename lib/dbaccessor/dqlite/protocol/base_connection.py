@@ -109,6 +109,7 @@ class BaseConnection(WireConnection):
                 " end with -journal, -shm or -wal"
             )
         await self.ask(wire.Request(RequestType.OPEN, (name, 0, "")), wire.Empty, deadline_seconds)
+        self.slow_log.database = name
 
     async def execute(self, sql: str, params: Parameters = (), *, deadline_seconds: float | None = None) -> Result:
         """Run one statement that yields no rows. Raises Refused, before anything is sent, for any other statement."""
@@ -235,6 +236,7 @@ class BaseConnection(WireConnection):
         An error that leaves the connection usable is returned instead of raised. Any exception closes the connection.
         """
         statement = call.statement
+        self.slow_log.begin_statement(call.sql)
         self.has_settings |= statement.changes_setting
         before: pipeline.Requests = ()
         after = b""

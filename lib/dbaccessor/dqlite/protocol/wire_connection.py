@@ -13,6 +13,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import encode
 from dbaccessor.dqlite.protocol.results import NO_COLUMNS, NO_ROWS, Result, Rows, Sink
+from dbaccessor.dqlite.protocol.slow_log import SlowLog
 from dbaccessor.dqlite.protocol.wire import Value
 from dbaccessor.sql.statements import Kind, Statement
 
@@ -41,6 +42,7 @@ class WireConnection:
         self.querying = False  # Whether the node may still have to send parts of a response.
         self.asked_at = 0.0  # When the current request began.
         self.led_at = 0.0  # The last time at which the node is known to have been the leader.
+        self.slow_log = SlowLog()
 
     # A driver must implement the next six methods, and may override the three after them.
 
@@ -179,6 +181,8 @@ class _Conversation(NamedTuple):
         is_complete = error is None or (isinstance(error, errors.DbAccessorError) and not connection.querying)
         if not is_complete:
             connection.close()
+        if self.is_statement:
+            connection.slow_log.end_statement()
         connection.release()
         if isinstance(error, connection.failures):
             raise self._translate(error) from error

@@ -382,6 +382,8 @@ class Proxy:
         if hello.entry and answer.running:
             entry = await asyncio.to_thread(log_comparison.find, self._data_dir, hello.entry)
             answer = msgspec.structs.replace(answer, entry=entry)
+        if refusal is None and hello.purpose == "identity" and hello.controller_id:
+            answer = self.admitted.add_locks(answer)
         code, reason = refusal or ("", "")
         response = msgspec.structs.replace(answer, accepted=refusal is None, reason=reason, code=code)
         await stream.write(handshake.encode(response))
@@ -399,7 +401,7 @@ class Proxy:
         if len(self._logged_at) >= _MAX_CONNECTIONS:
             self._logged_at.clear()
         self._logged_at[ip, message] = now
-        log.info("%s: %s", ip, message)
+        log.log(logging.WARNING if label == "frozen" else logging.INFO, "%s: %s", ip, message)
 
     async def _current_facts(self) -> Answer:
         """Return `facts`, with the leader and the members that the local node reports at this moment."""

@@ -9,7 +9,7 @@ from dbaccessor.problems import status_line
 from dbaccessor.problems.catalogue import Code
 from dbaccessor.problems.problem import Problem, Seriousness
 from dbaccessor.status import Cluster, Status
-from dbaccessor.support import natural_order
+from dbaccessor.support import natural_order, write_locks
 
 
 def collect(status: Status, *, has_hactl: bool) -> list[Problem]:
@@ -36,6 +36,9 @@ def _find(status: Status, *, has_hactl: bool) -> Iterator[Problem | None]:
         yield Code.WORKER_FAILING(detail=workers.problem)
     if status.nearly_full:
         yield remedies.nearly_full(status.nearly_full)
+    for lock in status.write_locks:
+        holder = write_locks.describe_holder(lock, "controller" if has_hactl else "member")
+        yield Code.WRITE_LOCK_HELD(database=lock.database, seconds=lock.seconds, holder=holder)
     if workers.note:
         yield Code.WORKER_NOTE(detail=workers.note)
     if conf.problem:

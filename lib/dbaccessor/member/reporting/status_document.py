@@ -33,6 +33,7 @@ from dbaccessor.status import Cluster, Conf, Health, Status, Wait, Workers, with
 from dbaccessor.status import Member as ShownMember
 from dbaccessor.support import natural_order
 from dbaccessor.support.text import host_port
+from dbaccessor.support.write_locks import WriteLock
 
 
 class _Verdict(NamedTuple):
@@ -57,6 +58,7 @@ class StatusDocument:
     status_record: StatusRecord
     cluster_view: Callable[[], ClusterView]
     workers: Callable[[], Workers] = Workers
+    write_locks: Callable[[ClusterView], Sequence[WriteLock]] = lambda _: []
 
     def build(self) -> Status:
         """Return the worker's part of the status document. Call this on the worker's loop."""
@@ -92,6 +94,7 @@ class StatusDocument:
             disk_free_bytes=self.disk.free_bytes,
             nearly_full=list(self.database_sizes.nearly_full) if cluster_section is not None else [],
             free_pages=list(self.database_sizes.free_pages) if cluster_section is not None else [],
+            write_locks=self.write_locks(view),
             certificate_expiry=expiry.isoformat() if expiry is not None else None,
             conf=conf_section,
             cluster=cluster_section,
