@@ -42,7 +42,7 @@ class Shell:
                 raise errors.Refused(
                     f"no member has run in {directory}: specify a member's state directory before the SQL"
                 )
-        self._connection = dbapi.connect(directory, database=database, autocommit=True, foreign_keys=True)
+        self._connection = dbapi.connect(directory, database=database, autocommit=True)
         self._connection.text_factory = _text_or_bytes
         self.database = database
         self.may_write = may_write
