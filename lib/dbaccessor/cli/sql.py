@@ -15,10 +15,15 @@ from dbaccessor import dbapi, errors
 from dbaccessor.cli import interrupts, shell, table
 from dbaccessor.dbapi import dumps, pragmas
 from dbaccessor.sql import display, statements
+from dbaccessor.sql.statements import Kind
 from dbaccessor.standalone import member_client, paths
 from dbaccessor.support.sanitize import plain
 
 _MAX_STATEMENT_CHARACTERS = 256 << 20
+_ROLLED_BACK = (
+    "the transaction was rolled back, so none of its changes were stored; if this is a dump, sqlite3 could not read"
+    " the whole file: repair it with sqlite3's .recover command"
+)
 
 
 class _Result(shell.Result, frozen=True, rename="kebab"):
@@ -48,15 +53,17 @@ class Shell:
         self.may_write = may_write
         self._as_json = as_json
         self._executed_count = 0
+        self._is_interactive = False
 
     def run(self, script: str | None) -> None:
-        """Run `script`, or else read from stdin. The shell only continues after an error if it is interactive."""
+        """Run `script`, or else read from stdin. Unless the shell is interactive, it stops at an error or a ROLLBACK."""
+        self._is_interactive = script is None and sys.stdin.isatty()
         with contextlib.closing(self._connection):
             with contextlib.suppress(shell.Quit):
-                if script is not None or not sys.stdin.isatty():
-                    shell.run_script(self, script)
-                else:
+                if self._is_interactive:
                     shell.run_terminal(self)
+                else:
+                    shell.run_script(self, script)
             if self._connection.in_transaction:
                 raise errors.Refused("the last transaction was rolled back because it had no COMMIT")
 
@@ -65,11 +72,14 @@ class Shell:
 
     def execute(self, statement: str) -> None:
         text, values = dumps.bind_long_literals(statement)
-        if not pragmas.parse(text) and (parsed := statements.read(text)).kind is not statements.Kind.READ:
+        parsed = None if pragmas.parse(text) else statements.read(text)
+        if parsed and parsed.kind is not Kind.READ:
             if not self.may_write:
                 raise errors.Refused(f"{parsed.verb} may modify the database: add --write to allow it")
             interrupts.defer()
         cursor = self._connection.execute(text, values)
+        if parsed and (parsed.verb, parsed.kind) == ("ROLLBACK", Kind.CONTROL) and not self._is_interactive:
+            raise errors.Refused(_ROLLED_BACK)
         result = _fetch(cursor)
         if result.columns:
             self.print_result(result, result.lines())
