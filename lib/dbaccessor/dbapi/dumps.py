@@ -15,7 +15,7 @@ from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.rewriting import NOTHING, Edit
 from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import statements, tokens
+from dbaccessor.sql import tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.tokens import Token, quoted
 from dbaccessor.sql.values import Value
@@ -35,6 +35,7 @@ _TABLES: Final = "SELECT name FROM sqlite_schema WHERE type = 'table'"
 _SAMPLES: Final = re.compile(r'\s*INSERT INTO "?sqlite_stat[34]"? VALUES')
 # Shorter literals stay in the statement: 2,000 columns of them fit, even with four bytes for each character.
 _MIN_BOUND_CHARACTERS: Final = 100
+_INSERT: Final = re.compile(r"(?:\s|--[^\n]*+|/\*.*?\*/)*+(?:INSERT|REPLACE)\b", re.IGNORECASE | re.DOTALL)
 _HEX: Final = re.compile("[0-9a-fA-F]*+")
 _ESCAPE: Final = re.compile(r"\\(?:\\|u([0-9a-fA-F]{4}))")
 
@@ -71,23 +72,25 @@ class Unistr(rewriting.Rewrite):
                 yield Edit(name.start, closing.end, rewriting.literal(decoded))
 
 
+def without_unistr(sql: str) -> str:
+    """Apply `Unistr` to a statement of any length. Raises Refused if `sql` is not a single statement."""
+    unistr = Unistr()
+    return (
+        rewriting.apply(sql, list(unistr.edits(sql, _tokens_around_literals(sql)))) if unistr.applies_to(sql) else sql
+    )
+
+
 def bind_long_literals(sql: str) -> tuple[str, list[Value]]:
     """If an INSERT exceeds the length limit, replace its long literals with parameters. Return the SQL and values.
 
-    Any other statement is returned unchanged. Raises Refused if `sql` is not a single statement.
+    Any other statement is returned unchanged. Raises Refused if `sql` is not a single statement, or cannot fit.
     """
-    if len(sql.encode(errors="replace")) <= statements.MAX_SQL_BYTES:
+    if len(sql.encode(errors="replace")) <= tokens.MAX_SQL_BYTES or not _INSERT.match(sql):
         return sql, []
-    sql_tokens = tokens.split(sql)
-    if (
-        not sql_tokens
-        or not sql_tokens[0].is_word("INSERT", "REPLACE")
-        or any(t.kind in ("mark", "named") for t in sql_tokens)
-    ):
+    sql = without_unistr(sql)
+    sql_tokens = _tokens_around_literals(sql)
+    if any(token.kind in ("mark", "named") for token in sql_tokens):
         return sql, []
-    if edits := list(Unistr().edits(sql, sql_tokens)):
-        sql = rewriting.apply(sql, edits)
-        sql_tokens = tokens.split(sql)
     edits = []
     values: list[Value] = []
     for previous, token in itertools.pairwise(
@@ -102,6 +105,14 @@ def bind_long_literals(sql: str) -> tuple[str, list[Value]]:
             edits.append(Edit(previous.start, token.end, " ? "))
             values.append(bytes.fromhex(token.text))
     return rewriting.apply(sql, edits), values
+
+
+def _tokens_around_literals(sql: str) -> list[Token]:
+    """Return the tokens. Raises Refused, without creating them, if the text outside its long strings is too long."""
+    bindable = sum(length for length in tokens.string_lengths(sql) if length >= _MIN_BOUND_CHARACTERS)
+    if len(sql) - bindable > tokens.MAX_SQL_BYTES:
+        tokens.check_length(sql)
+    return list(tokens.each(sql))
 
 
 def _load(sql: str, run: Callable[[str], Rows]) -> bool:

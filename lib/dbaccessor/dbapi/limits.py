@@ -6,11 +6,11 @@ import sqlite3
 from typing import Final
 
 from dbaccessor.dbapi import exceptions
-from dbaccessor.sql import parameters, statements
+from dbaccessor.sql import parameters, tokens
 
 _HIGHEST: Final = {
     sqlite3.SQLITE_LIMIT_LENGTH: 64 << 20,
-    sqlite3.SQLITE_LIMIT_SQL_LENGTH: statements.MAX_SQL_BYTES,
+    sqlite3.SQLITE_LIMIT_SQL_LENGTH: tokens.MAX_SQL_BYTES,
     sqlite3.SQLITE_LIMIT_COLUMN: 2000,
     sqlite3.SQLITE_LIMIT_EXPR_DEPTH: 1000,
     sqlite3.SQLITE_LIMIT_COMPOUND_SELECT: 500,
@@ -49,5 +49,5 @@ class Limits:
         if not isinstance(sql, str):
             raise TypeError(f"the statement must be str, not {type(sql).__name__}")
         limit = self.values[sqlite3.SQLITE_LIMIT_SQL_LENGTH]
-        if limit < statements.MAX_SQL_BYTES and len(sql.encode(errors="replace")) > limit:
+        if limit < tokens.MAX_SQL_BYTES and len(sql.encode(errors="replace")) > limit:
             raise exceptions.DataError("query string is too large")

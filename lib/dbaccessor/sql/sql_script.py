@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from dbaccessor.sql.tokens import StatementEnd
+from dbaccessor.sql.tokens import FILLER, PLAIN_STATEMENT, StatementEnd
 from dbaccessor.support.text.reader import Unreadable
 
 # SQLite treats a byte order mark between tokens as whitespace.
@@ -49,9 +49,9 @@ class Splitter:
     def feed(self, line: str) -> Iterator[str]:
         """Yield each statement that this line completes. A dot-command is a line that begins with a dot."""
         self._line += 1
-        if not self._end.is_pending and not self._closing and line.lstrip("\ufeff").lstrip().startswith("."):
+        if not self._end.is_pending and not self._closing and (text := self._whole_line(line)):
             self.first_line = self._line
-            yield line.lstrip("\ufeff").strip()
+            yield text
             return
         start = 0
         for token in self._tokens(line):
@@ -70,11 +70,19 @@ class Splitter:
             is_data = self._closing or not line.endswith(("\r", "\r\n"))
             self._append(line[start:] if is_data else line[start:].rstrip("\r\n") + "\n")
 
+    def _whole_line(self, line: str) -> str | None:
+        """Return the line's text if it is a dot-command, or a single plain statement such as a dump's INSERT."""
+        text = line.lstrip("\ufeff").strip()
+        is_plain = len(text) <= self._max_characters and PLAIN_STATEMENT.fullmatch(text)
+        return text if is_plain or text.startswith(".") else None
+
     def _tokens(self, line: str) -> Iterator[re.Match[str]]:
         position = 0
         while (position := line.find(self._closing, position)) >= 0:
             position = position + len(self._closing)
             self._closing = ""
+            if self._end.ends_at_semicolon and (filler := FILLER.match(line, position)):
+                position = filler.end()
             if (token := _TOKEN.search(line, position)) is None:
                 return
             position = token.end()

@@ -6,11 +6,11 @@ import functools
 import itertools
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from dbaccessor import errors
 
+MAX_SQL_BYTES: Final = 1_000_000  # The lowest SQLITE_MAX_SQL_LENGTH that SQLite has had as its default.
 # The part of SQLite's token grammar that matters here. A quote inside quotes is doubled. An unterminated comment ends
 # with the text; an unterminated quote is an error. Every non-ASCII character is part of a name, except that a byte
 # order mark before a token is whitespace. A vertical tab is whitespace only after other whitespace. A word may follow a
@@ -29,6 +29,14 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
+# Skips text up to the next semicolon, comment or unterminated quote, or less if that takes too much memory. The group
+# is not possessive, because Python before 3.11.5 would then keep a failed repetition (python/cpython#106052).
+FILLER: Final = re.compile(r"""(?:[^;'"`\[/-]++|'[^']*+'|"[^"]*+"|`[^`]*+`|\[[^\]]*+\]|-(?!-)|/(?!\*)){0,50000}""")
+# A statement without comments that cannot be CREATE TRIGGER, or its EXPLAIN, and so ends at its first semicolon.
+PLAIN_STATEMENT: Final = re.compile(rf"[ \t\r\n]*+([ABDF-Zabdf-z]{FILLER.pattern});")
+_QUOTED_OR_COMMENT: Final = re.compile(
+    r"""(?P<string>'(?:[^']++|'')*+')|"[^"]*+"|`[^`]*+`|\[[^\]]*+\]?|--[^\n]*+|/\*.*?(?:\*/|\Z)""", re.DOTALL
+)
 _TRIGGER: Final = re.compile("(EXPLAIN )?CREATE (TEMP |TEMPORARY )?TRIGGER( |$)")
 # Several layers tokenize the same statement. Tokens take a hundred times the memory of the text, so only a few long
 # statements are cached.
@@ -38,8 +46,7 @@ _MAX_CACHED_CHARACTERS: Final = 100_000
 SEVERAL: Final = "several statements in one text. You can only execute one statement at a time, or a script"
 
 
-@dataclass(frozen=True, slots=True)
-class Token:
+class Token(NamedTuple):
     """A word, name, literal or operator, with its position in the statement."""
 
     kind: str
@@ -54,15 +61,27 @@ class Token:
         return self.kind == "word" and self.text in words
 
 
+def check_length(sql: str) -> None:
+    if len(sql) > MAX_SQL_BYTES or len(sql.encode(errors="replace")) > MAX_SQL_BYTES:
+        raise errors.Refused(
+            f"the statement is longer than {MAX_SQL_BYTES} bytes: split it, or pass its values as parameters"
+        )
+
+
 def split(sql: str) -> tuple[Token, ...]:
-    """Return the tokens of the only statement in `sql`, without space, comments and semicolons."""
+    """Return the tokens of the only statement in `sql`, without space, comments and semicolons. Raises Refused."""
     if len(sql) <= _MAX_SHORT_CHARACTERS:
         return _split_short(sql)
+    check_length(sql)
     return _split_long(sql) if len(sql) <= _MAX_CACHED_CHARACTERS else _split(sql)
 
 
 def _split(sql: str) -> tuple[Token, ...]:
-    tokens: list[Token] = []
+    return tuple(each(sql))
+
+
+def each(sql: str) -> Iterator[Token]:
+    """Yield the tokens that `split` returns, for text of any length."""
     depth = 0
     has_ended = False
     for match, is_end in _scan(sql):
@@ -80,8 +99,7 @@ def _split(sql: str) -> tuple[Token, ...]:
         elif kind == "quoted":
             text = text[1:-1]
         depth += (text == "(") - (text == ")") if kind == "other" else 0
-        tokens.append(Token(kind, text, depth, match.start(), match.end()))
-    return tuple(tokens)
+        yield Token(kind, text, depth, match.start(), match.end())
 
 
 _split_short = functools.lru_cache(64)(_split)
@@ -112,23 +130,31 @@ def _name(sql: str, token: Token) -> str:
 def split_script(text: str) -> Iterator[str]:
     """Yield the statements without their semicolons. A semicolon in quotes, a comment or a trigger does not end one."""
     start = 0
-    is_empty = True
-    for match, is_end in _scan(text):
-        if not is_end:
-            is_empty = False
+    while start < len(text):
+        if match := PLAIN_STATEMENT.match(text, start):
+            yield match[1].rstrip()
+            start = match.end()
             continue
+        end, is_empty = _find_end(text, start)
         if not is_empty:
-            yield text[start : match.start()].strip()
-        start = match.end()
-        is_empty = True
-    if not is_empty:
-        yield text[start:].strip()
+            yield text[start:end].strip()
+        start = end + 1
 
 
-def _scan(text: str) -> Iterator[tuple[re.Match[str], bool]]:
+def _find_end(text: str, start: int) -> tuple[int, bool]:
+    """Return the position at which the statement at `start` ends, and whether it has no tokens."""
+    is_empty = True
+    for match, is_end in _scan(text, start):
+        if is_end:
+            return match.start(), is_empty
+        is_empty = False
+    return len(text), is_empty
+
+
+def _scan(text: str, start: int = 0) -> Iterator[tuple[re.Match[str], bool]]:
     """Yield each token that is not space, and whether it is a semicolon that ends a statement."""
     end = StatementEnd()
-    for match in _TOKEN.finditer(text):
+    for match in _TOKEN.finditer(text, start):
         if match.lastgroup != "space":
             yield match, end.is_reached_by(match[0])
 
@@ -145,7 +171,15 @@ class StatementEnd:
         """Whether a statement has begun, and has not ended."""
         return bool(self._head)
 
+    @property
+    def ends_at_semicolon(self) -> bool:
+        """Whether the pending statement ends at the next semicolon. The tokens before that may then be left out."""
+        return bool(self._head) and self._head[0] not in ("CREATE", "EXPLAIN")
+
     def is_reached_by(self, token: str) -> bool:
+        if token != ";" and len(self._head) == 4 and self._last[1] != ";":  # Most tokens cannot be part of "; END ;".
+            self._last = ("", "")
+            return False
         token = token[:16].upper() if token.isascii() else "?"  # Only keywords matter here.
         # A trigger's own statements end with semicolons too. Only "; END ;" ends the trigger.
         is_end = token == ";" and (self._last == (";", "END") or not _TRIGGER.match(" ".join(self._head)))
@@ -155,6 +189,11 @@ class StatementEnd:
             self._head.append(token)
         self._last = self._last[1], token
         return is_end
+
+
+def string_lengths(text: str) -> Iterator[int]:
+    """Yield the length of each string literal, without the cost of reading the other tokens."""
+    return (match.end() - match.start() for match in _QUOTED_OR_COMMENT.finditer(text) if match.lastgroup)
 
 
 def quoted(name: str) -> str:

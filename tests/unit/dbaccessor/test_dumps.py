@@ -5,8 +5,10 @@ import sqlite3
 
 import pytest
 
-from dbaccessor.dbapi import dumps
-from dbaccessor.sql.statements import MAX_SQL_BYTES
+from dbaccessor import errors
+from dbaccessor.dbapi import dumps, pragmas
+from dbaccessor.sql import tokens
+from dbaccessor.sql.tokens import MAX_SQL_BYTES
 
 LONG = "ab" * MAX_SQL_BYTES
 
@@ -45,3 +47,12 @@ def test_long_insert_stores_the_same_value_with_parameters(literal, value):
 )
 def test_other_statements_stay_unchanged(sql):
     assert dumps.bind_long_literals(sql) == (sql, [])
+
+
+@pytest.mark.parametrize("check", [dumps.bind_long_literals, pragmas.parse, tokens.split])
+@pytest.mark.parametrize("row", ["(1)", "('a')", "(unistr('a'))"])
+def test_statement_that_cannot_fit_is_refused_before_it_is_tokenized(monkeypatch, check, row):
+    monkeypatch.delattr(tokens, "Token")
+
+    with pytest.raises(errors.Refused, match="longer than 1000000 bytes"):
+        check(f"/* import */ INSERT INTO t VALUES {row}" + f",{row}" * 300_000)

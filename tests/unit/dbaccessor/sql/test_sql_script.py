@@ -1,6 +1,8 @@
 """Scripts are split as SQLite splits them, in linear time."""
 
 import io
+import re
+from unittest import mock
 
 import pytest
 from hypothesis import given
@@ -35,6 +37,14 @@ def test_line_by_line_equals_the_whole_text_at_once(text):
         return [tokens.without_comments(one).split() for one in tokens.split_script(script)]
 
     assert [one for statement in split(text) for one in words(statement)] == words(text)
+
+
+@given(st.lists(st.sampled_from(PIECES), max_size=30).map("".join))
+def test_shortcut_for_plain_statements_splits_as_the_tokens_do(text):
+    with mock.patch.object(tokens, "PLAIN_STATEMENT", re.compile("(?!)")):
+        expected = list(tokens.split_script(text))
+
+    assert list(tokens.split_script(text)) == expected
 
 
 @pytest.mark.parametrize("line", ["'a;\n", "[", "[\n", "/*;\n", "x,\n", ";", "CREATE TRIGGER a;\n"])
