@@ -6,7 +6,7 @@ import contextlib
 import io
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, ClassVar, NamedTuple, Protocol
+from typing import Any, ClassVar, NamedTuple, Protocol, cast
 
 import msgspec
 
@@ -15,6 +15,7 @@ from dbaccessor.cli import table
 from dbaccessor.sql import display, internal_tables, sql_script, tokens
 from dbaccessor.support.text import reader, spelling
 
+_PART_BYTES = 1 << 20
 _HELP = """\
 End each statement with a semicolon. Statements are read-only without --write.
 Ctrl-D exits. Ctrl-C cancels a statement, or exits if --write was given.
@@ -66,6 +67,24 @@ class Quit(Exception):
     """Raised by the `run_…` functions when the input contains `.quit` or `.exit`."""
 
 
+class _Stdin(io.RawIOBase):
+    """Reads stdin in large parts, and calls `before_wait` before each of them."""
+
+    def __init__(self, before_wait: Callable[[], None]) -> None:
+        self._before_wait = before_wait
+        self._part = io.BytesIO()
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        if count := self._part.readinto(buffer):
+            return count
+        self._before_wait()
+        self._part = io.BytesIO(cast(io.BufferedReader, sys.stdin.buffer).read1(_PART_BYTES))
+        return self._part.readinto(buffer)
+
+
 def run_one(backend: Backend, text: str) -> None:
     """Run one statement or dot-command. Raises Refused for an invalid dot-command, and the back end's failures."""
     if text.lstrip().startswith("."):
@@ -77,16 +96,31 @@ def run_one(backend: Backend, text: str) -> None:
 
 def run_script(backend: Backend, script: str | None = None) -> None:
     """Run `script`, or else stdin, up to the first error. Raises Unreadable, and the errors of `run_one`."""
-    if script is None:
-        lines = reader.lines(sys.stdin.buffer, "stdin", backend.max_statement_characters, exact=True)
-    else:
-        lines = io.StringIO(script, newline="")
-    for number, text in sql_script.numbered(lines, backend.max_statement_characters):
+    for number, text in read_script(backend, script):
         try:
             run_one(backend, text)
         except backend.failures as error:
-            error.args = (f"line {number}: {error}",)
+            name_line(error, number)
             raise
+
+
+def read_script(
+    backend: Backend, script: str | None, before_wait: Callable[[], None] = lambda: None
+) -> Iterator[tuple[int, str]]:
+    """Yield the statements of `script`, or else of stdin, each with its line number. Raises Unreadable.
+
+    `before_wait` is called whenever the input that has arrived is used up.
+    """
+    if script is None:
+        stdin = io.BufferedReader(_Stdin(before_wait))
+        lines = reader.lines(stdin, "stdin", backend.max_statement_characters, exact=True)
+    else:
+        lines = io.StringIO(script, newline="")
+    return sql_script.numbered(lines, backend.max_statement_characters)
+
+
+def name_line(error: Exception, number: int) -> None:
+    error.args = (f"line {number}: {error}",)
 
 
 def run_terminal(backend: Backend) -> None:

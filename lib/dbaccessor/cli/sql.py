@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import json
 import sys
@@ -18,6 +19,7 @@ from dbaccessor.sql import display, statements
 from dbaccessor.sql.statements import Kind
 from dbaccessor.standalone import member_client, paths
 from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text.reader import Unreadable
 
 _MAX_STATEMENT_CHARACTERS = 256 << 20
 _ROLLED_BACK = (
@@ -54,18 +56,50 @@ class Shell:
         self._as_json = as_json
         self._executed_count = 0
         self._is_interactive = False
+        self._pending: collections.deque[tuple[int, str]] = collections.deque()  # With their line numbers.
 
     def run(self, script: str | None) -> None:
-        """Run `script`, or else read from stdin. Unless the shell is interactive, it stops at an error or a ROLLBACK."""
+        """Run `script`, or else read from stdin. Only an interactive shell continues after an error or a ROLLBACK."""
         self._is_interactive = script is None and sys.stdin.isatty()
         with contextlib.closing(self._connection):
             with contextlib.suppress(shell.Quit):
                 if self._is_interactive:
                     shell.run_terminal(self)
                 else:
-                    shell.run_script(self, script)
+                    self._run_script(script)
             if self._connection.in_transaction:
                 raise errors.Refused("the last transaction was rolled back because it had no COMMIT")
+
+    def _run_script(self, script: str | None) -> None:
+        """Run together the statements that have arrived together, so that their writes can be batched."""
+        try:
+            for numbered_text in shell.read_script(self, script, before_wait=self._run_pending):
+                self._pending.append(numbered_text)
+        except Unreadable:
+            self._run_pending()
+            raise
+        self._run_pending()
+
+    def _run_pending(self) -> None:
+        try:
+            self._connection._run_statements([text for _, text in self._pending], self._run_next, self._note_batched)
+        except self.failures as error:
+            if self._pending:
+                shell.name_line(error, self._pending[0][0])
+            raise
+
+    def _run_next(self, text: str) -> None:
+        shell.run_one(self, text)
+        self._pending.popleft()
+
+    def _note_batched(self, row_counts: list[int]) -> None:
+        for count in row_counts:
+            self._pending.popleft()
+            print(self._format_count(count))
+        self._note_progress(len(row_counts))
+
+    def _format_count(self, count: int) -> str:
+        return _as_json(_Result((), (), count)) if self._as_json else f"rows changed: {count}"
 
     def commands(self) -> Mapping[str, shell.Command]:
         return {}
@@ -81,11 +115,14 @@ class Shell:
         if parsed and (parsed.verb, parsed.kind) == ("ROLLBACK", Kind.CONTROL) and not self._is_interactive:
             raise errors.Refused(_ROLLED_BACK)
         result = _fetch(cursor)
-        if result.columns:
-            self.print_result(result, result.lines())
+        if result.columns or cursor.rowcount < 0:
+            self.print_result(result, result.lines() if result.columns else [])
         else:
-            self.print_result(result, [f"rows changed: {cursor.rowcount}"] if cursor.rowcount >= 0 else [])
-        self._executed_count += 1
+            print(self._format_count(cursor.rowcount))
+        self._note_progress(1)
+
+    def _note_progress(self, statement_count: int) -> None:
+        self._executed_count += statement_count
         if self.may_write:
             rollback_note = ", and the open transaction was rolled back" if self._connection.in_transaction else ""
             outcome = f"execution stopped after statement {self._executed_count}{rollback_note}"
@@ -96,12 +133,16 @@ class Shell:
 
     def print_result(self, document: object, lines: Iterable[str]) -> None:
         if self._as_json:
-            print(json.dumps(msgspec.to_builtins(document)))
+            print(_as_json(document))
         else:
             table.print_lines(map(table.Line, lines))
 
     def warn(self, sentence: str) -> None:
         print(plain(sentence), file=sys.stderr)
+
+
+def _as_json(document: object) -> str:
+    return json.dumps(msgspec.to_builtins(document))
 
 
 def _fetch(cursor: dbapi.Cursor) -> _Result:

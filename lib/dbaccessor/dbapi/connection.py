@@ -265,8 +265,14 @@ class Connection(Extensions):
     def _run_script(self, script: str) -> None:
         self._runner.preparer.limits.check_length(script)
         self._rules.before_script()
-        for sql in tokens.split_script(script):
-            self._run(sql, (), in_script=True)
+        self._run_statements(tokens.split_script(script), lambda sql: self._run(sql, (), in_script=True))
+
+    @exclusive
+    def _run_statements(
+        self, script: Iterable[str], run: Callable[[str], object], report: Callable[[list[int]], None] | None = None
+    ) -> None:
+        """Run statements through `run`, or in batches. `report` receives the row counts of the batched ones."""
+        self._runner.run_script(script, run, self, report)
 
     @exclusive
     def _query(self, sql: str, *values: str) -> Rows:

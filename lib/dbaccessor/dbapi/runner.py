@@ -5,20 +5,22 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import sqlite3
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from dbaccessor import errors
-from dbaccessor.dbapi import batching, conversion, exceptions, rewriting, time_zones
+from dbaccessor.dbapi import batching, conversion, dumps, exceptions, rewriting, time_zones
 from dbaccessor.dbapi.functions import Functions
 from dbaccessor.dbapi.preparation import Preparer
 from dbaccessor.dbapi.rewriting import NOTHING, Edit
 from dbaccessor.dbapi.rules import Many, Rules
 from dbaccessor.dbapi.transactions import LocalQueries
 from dbaccessor.dqlite.protocol.results import Result, Rows
+from dbaccessor.sql import writes
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
+from dbaccessor.sql.writes import Write
 
 
 class Caller(Protocol):
@@ -86,7 +88,7 @@ class Runner:
         plan = self._rules.plan_many()
         is_traced = self._rules.trace.callback is not None
         with caller.transaction() if plan is Many.TOGETHER else contextlib.nullcontext():
-            if plan is Many.ONE_BY_ONE or edits or is_traced or not statement.counts_rows:
+            if plan is Many.ONE_BY_ONE or edits or is_traced or not writes.can_batch(statement):
                 return sum(caller._run(sql, parameters)[0].rows_affected for parameters in many)
             # If an error rolls back all rows, the program has no use for the rest of its iterator.
             reads_ahead = plan is Many.TOGETHER or batching.can_read_ahead(many)
@@ -105,14 +107,17 @@ class Runner:
     def _run_batches(
         self, statement: Statement, many: Iterable[Parameters], caller: Caller, *, reads_ahead: bool
     ) -> int:
-        foreign_keys = self._rules.session.foreign_keys
-        batch = batching.Batch(statement, self._transactions, caller._check_open, foreign_keys=foreign_keys)
+        def run_row(write: Write) -> int:
+            return self._transactions.run(statement, write.values).rows_affected
+
+        template = writes.template_of(statement)
+        batch = batching.Batch(batching.Target(self._rules.session, self._transactions, run_row), caller._check_open)
         outer_batch = self.batch
         try:
             try:
                 self.batch = batch
                 for parameters in many:
-                    batch.add(self._values_for_row(statement, parameters))
+                    batch.add(Write(template, template.sql, self._values_for_row(statement, parameters)))
                     if not reads_ahead:
                         batch.flush()
             finally:
@@ -122,6 +127,45 @@ class Runner:
             self.batch = outer_batch  # The exception may have been raised inside the `finally`.
             raise
         return batch.rows_affected
+
+    def run_script(
+        self,
+        script: Iterable[str],
+        run: Callable[[str], object],
+        caller: Caller,
+        report: Callable[[list[int]], None] | None,
+    ) -> None:
+        """Pass each statement to `run`, except for the writes in a transaction that can be batched instead."""
+
+        def run_write(write: Write) -> int:
+            run(write.sql)
+            return 0
+
+        reader = writes.ScriptReader(self.preparer.read_unchanged)
+        target = batching.Target(self._rules.session, self._transactions, run_write)
+        batch = batching.Batch(target, caller._check_open, report)
+        for sql in script:
+            if target.has_series and (write := self._read_for_batch(reader, sql)):
+                batch.add(write)
+            else:
+                batch.flush()
+                run(sql)
+                reader.forget()
+        batch.flush()
+
+    def _read_for_batch(self, reader: writes.ScriptReader, sql: str) -> Write | None:
+        is_traced = self._rules.trace.callback is not None
+        if is_traced or not self._transactions.is_open:
+            return None
+        try:
+            write = reader.read(dumps.without_unistr(sql))
+        except errors.Refused:
+            return None
+        if write and (statement := write.template.statement).calls_date_function:
+            return (
+                None if self._time_zone.would_differ_on_leader(dataclasses.replace(statement, sql=sql), ()) else write
+            )
+        return write
 
     def _values_for_row(self, statement: Statement, parameters: Parameters) -> tuple[Value, ...]:
         values = self._bind(statement, parameters)

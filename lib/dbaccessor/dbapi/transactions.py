@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol, TypeVar, runtime_checkable
+from typing import Final, Protocol, TypeVar, cast, runtime_checkable
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
@@ -13,7 +13,9 @@ from dbaccessor.client.transaction_state import Policy, TransactionState, savepo
 from dbaccessor.dbapi import pragmas, temporary_names
 from dbaccessor.dbapi.counters import Counters
 from dbaccessor.dbapi.exceptions import NotSupportedError
+from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.series import Joined
 from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
@@ -58,11 +60,11 @@ class LocalQueries(Protocol):
     def close_results(self) -> None: ...
 
 
-@runtime_checkable
-class SeriesOfWrites(Protocol):
+class WithSeries(Protocol):
     """A session that can send many writes at once, as `dbaccessor.client.sync.session.Session` does."""
 
-    def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> list[Result] | None: ...
+    def run_series(self, calls: Sequence[Call]) -> list[Result]: ...
+    def stays_on_replica(self, write_count: int) -> bool: ...
 
 
 @dataclass
@@ -239,14 +241,20 @@ class Transactions:
             self._record.has_inserted = True
         return result
 
-    def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> list[Result]:
-        """Repeat the last `run` write for each row. Return the results of the leading rows that were run."""
-        if not isinstance(self._session, SeriesOfWrites):
-            return []
-        statement = statement.with_rowid if statement.is_upsert else statement
-        results = self.wait_for(self._session.run_series, statement, rows) or []
-        for result in results:
-            self._record.has_inserted |= self.counters.note(statement, result)
+    def run_series(self, calls: Sequence[Call]) -> list[Result]:
+        """Run writes after one that `run` has run. Return the results of the leading calls that were run."""
+        try:
+            for call in calls:
+                for statement in call.statements if isinstance(call, Joined) else [call.statement]:
+                    self._temporary_names.check(statement, self._record.hidden_names)
+        except NotSupportedError:
+            return []  # The writes before that one must run first.
+        results = self.wait_for(cast(WithSeries, self._session).run_series, calls)
+        for call, result in zip(calls, results, strict=False):
+            for statement, own_result in (
+                call.itemize(result) if isinstance(call, Joined) else [(call.statement, result)]
+            ):
+                self._record.has_inserted |= self.counters.note(statement, own_result)
         return results
 
     def query(self, sql: str, *values: Value) -> Rows:

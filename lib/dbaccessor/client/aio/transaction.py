@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 
 from dbaccessor import errors
@@ -17,18 +16,20 @@ from dbaccessor.client import retry
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.aio.task_counters import Counters
+from dbaccessor.client.core.batching import Batch
 from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.dqlite.protocol import series
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.network.local_writers import LocalWriter
-from dbaccessor.sql import statements
+from dbaccessor.sql import statements, writes
 from dbaccessor.sql.parameters import Parameters
-from dbaccessor.sql.statements import Kind
+from dbaccessor.sql.statements import Kind, Statement
+from dbaccessor.sql.values import Value
+from dbaccessor.sql.writes import Write
 
 _ROLLBACK_SECONDS = 1.0
-_SERIES_ROUND_TRIPS = 2
 _TOO_LATE = "nothing was committed: the transaction was rolled back at its deadline"
 # An open transaction sends the leader a heartbeat at this interval. If other clients are waiting to write, the leader
 # aborts a transaction that is silent for three intervals (`dbaccessor.member.proxy.revocation`).
@@ -139,39 +140,42 @@ class Transaction:
 
     async def executemany(self, sql: str, many: Iterable[Parameters]) -> Result:
         """Run one statement once for each set of values. The result has the sum of the affected rows."""
-        if statements.read(sql).returning:
+        statement = statements.read(sql)
+        if statement.returning:
             raise errors.Refused("executemany() cannot return rows: use execute() for a statement with RETURNING")
-        total = 0
-        # After an error, a program may keep using its iterator, and would miss the rows that a series had consumed.
-        size = series.MAX_CALLS if isinstance(many, list | tuple) else 1
-        rows = iter(many)
-        while part := list(itertools.islice(rows, size)):
-            total += (await self._execute(sql, part.pop(0), wants_rowid=False)).rows_affected
-            results = await self._run_series(sql, part) if len(part) > _SERIES_ROUND_TRIPS else None
-            if results is None:
-                results = [await self._execute(sql, params, wants_rowid=False) for params in part]
-            total += sum(result.rows_affected for result in results)
-        return Result(None, total)
-
-    async def _run_series(self, sql: str, many: Sequence[Parameters]) -> list[Result] | None:
-        """Repeat a write that has just succeeded. Return None, having run nothing, if the rows must run one by one."""
-        async with self._lock:
+        # After an error, a program may keep using its iterator, and would miss the rows that a batch had consumed.
+        if self._read_only or not (isinstance(many, list | tuple) and writes.can_batch(statement)):
+            counts = [(await self._execute(sql, params, wants_rowid=False)).rows_affected for params in many]
+            return Result(None, sum(counts))
+        template = writes.template_of(statement)
+        batch = Batch(_BatchTarget(self))
+        for params in many:
             try:
-                statement = self._check(sql, many[0])
-                calls = [Call(statement, statement.bind(params)) for params in many]
-            except errors.Refused:
-                return None
-            is_small = sum(len(call.request) for call in calls) <= series.MAX_BYTES
-            if not (is_small and series.fits(statement)) or statement.called_counters:
-                return None
-            async with self._statement():
-                results = await self._work.run_series(calls)
-            return None if results is None else [self._counters.note(statement, result) for result in results]
+                write = Write(template, template.sql, statement.bind(params))
+            except Exception:
+                await self._flush(batch)  # The earlier rows are kept, and their error comes first.
+                raise
+            while not batch.try_add(write):
+                await self._flush(batch)
+        await self._flush(batch)
+        return Result(None, batch.rows_affected)
 
     async def executescript(self, script: str) -> None:
         """Run several statements and discard their rows. Nothing runs unless they all pass the client's checks."""
+        reader = writes.ScriptReader(statements.read)
+        batch = Batch(_BatchTarget(self))
         for sql in statements.read_script(script):
-            await (self.query if statements.read(sql).kind is Kind.READ else self.execute)(sql)
+            if (write := None if self._read_only else reader.read(sql)) is None:
+                await self._flush(batch)
+                await (self.query if statements.read(sql).kind is Kind.READ else self.execute)(sql)
+            while write and not batch.try_add(write):
+                await self._flush(batch)
+        await self._flush(batch)
+
+    async def _flush(self, batch: Batch) -> None:
+        if batch:
+            async with self._lock:
+                await batch.flush()
 
     async def query(self, sql: str, params: Parameters = ()) -> Rows:
         """Run a query, or a write with RETURNING. It sees what this transaction has written."""
@@ -210,13 +214,16 @@ class Transaction:
             raise
         await self.execute("RELEASE block")
 
-    def _check(self, sql: str, params: Parameters) -> statements.Statement:
+    def _check_alive(self) -> None:
         if self._has_ended:
             raise errors.Refused("the transaction has already ended")
         if self._is_expired:
             raise errors.NotReady(_TOO_LATE)
         if self._failure is not None:
             raise errors.Refused(f"the transaction has failed already: {self._failure}", code=self._failure.code)
+
+    def _check(self, sql: str, params: Parameters) -> Statement:
+        self._check_alive()
         statement = statements.check(sql, params)
         if statement.kind is Kind.CONTROL:
             raise errors.Refused(f"{statement.verb} is not allowed inside a transaction; leave the block to end it")
@@ -344,6 +351,36 @@ class Transaction:
         self._has_ended = True
         self._timer.cancel()
         self._work.release(close=not self._foreign_keys)
+
+
+class _BatchTarget:
+    """The `batching.Target` for a transaction whose lock the caller holds."""
+
+    has_series = True
+
+    def __init__(self, transaction: Transaction) -> None:
+        self.foreign_keys = transaction._foreign_keys
+        self._transaction = transaction
+
+    def stays_on_replica(self, write_count: int) -> bool:
+        return False
+
+    async def run_alone(self, write: Write) -> int:
+        self._transaction._check_alive()
+        return (await self._transaction._run(series.call_of(write))).rows_affected
+
+    async def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
+        self._transaction._check_alive()
+        return await self._transaction._run(Call(statement, values))
+
+    async def run_series(self, calls: Sequence[Call]) -> list[Result]:
+        transaction = self._transaction
+        transaction._check_alive()
+        async with transaction._statement():
+            results = await transaction._work.run_series(calls)
+        return [
+            transaction._counters.note(call.statement, result) for call, result in zip(calls, results, strict=False)
+        ]
 
 
 async def check_references(query: Callable[[str], Awaitable[Rows]]) -> None:

@@ -66,6 +66,10 @@ class ReplayableTransaction(Generic[_C]):
     def has_lost_commit(self) -> bool:
         return self._lost_commits > 0
 
+    def stays_on_replica(self, write_count: int) -> bool:
+        """Return whether the transaction runs on the replica, and should remain there for a batch of this size."""
+        return False
+
     async def begin(self, deadline: float) -> _C:
         """Make one attempt to begin the transaction on the leader."""
         connection = await self._begin(deadline)
@@ -85,13 +89,13 @@ class ReplayableTransaction(Generic[_C]):
         self._journal.add(call, outcome)
         return outcome
 
-    async def run_series(self, calls: Sequence[Call]) -> list[Result] | None:
+    async def run_series(self, calls: Sequence[Call]) -> list[Result]:
         """Call `series.run`, after the transaction's first write. Any exception ends the transaction.
 
         A subclass may run only the first calls, and then returns fewer results.
         """
         results = await self.run_with_replay(self._run_series, calls)
-        for call, result in zip(calls, results or (), strict=False):
+        for call, result in zip(calls, results, strict=False):
             self._journal.add(call, result)
         return results
 
@@ -268,7 +272,7 @@ class ReplayableTransaction(Generic[_C]):
                 return error
             raise
 
-    async def _run_series(self, connection: _C, calls: Sequence[Call]) -> list[Result] | None:
+    async def _run_series(self, connection: _C, calls: Sequence[Call]) -> list[Result]:
         return await series.run(connection, calls, self._leader_check.seconds_left(self._route.statement_deadline()))
 
     async def _is_still_open(self, connection: _C) -> bool:
@@ -341,12 +345,22 @@ class ReplayableTransaction(Generic[_C]):
                 raise errors.Refused("a new epoch has begun")
             self._prepare_replay(connection)
             for number, entry in enumerate(entries, 1):
-                if not entry.accept(await self._run(connection, entry.call)):
+                if not entry.accept(await self._run_again(connection, entry.call)):
                     raise errors.Refused(f"statement {number} now returns a different result")
             await self._leader_check.confirm_read(connection, deadline=self._route.wait_deadline())
         except BaseException:
             self.release(close=True)
             raise
+
+    async def _run_again(self, connection: _C, call: Call) -> Outcome:
+        if not isinstance(call, series.Joined):
+            return await self._run(connection, call)
+        calls = list(map(series.call_of, call.writes)) if self.stays_on_replica(len(call.writes)) else [call]
+        results = await self._run_series(connection, calls)
+        if len(results) < len(calls):
+            return errors.Refused("one of its writes now fails")
+        changed = [result for result in results if result.rows_affected]
+        return Result(changed[-1].last_insert_id if changed else None, sum(result.rows_affected for result in changed))
 
     def _prepare_replay(self, connection: _C) -> None:
         """A hook for subclasses, called once a replay has acquired the write lock."""

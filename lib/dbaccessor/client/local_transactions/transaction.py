@@ -23,7 +23,7 @@ from dbaccessor.client.local_transactions.leader_requests import Grant, UnsentWr
 from dbaccessor.client.local_transactions.overlays import NotYet, Overlays, PooledOverlay, log
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.sync.route import SessionRoute
-from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol import series, wire
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql.statements import Kind, Statement
@@ -80,6 +80,11 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     @property
     def is_on_replica(self) -> bool:
         return self._overlay is not None
+
+    def stays_on_replica(self, write_count: int) -> bool:
+        # Running a large batch twice costs more than the round trips that the replica could still save. But only the
+        # replica has the program's own functions.
+        return self.is_on_replica and (self._is_patient or write_count < leader_requests.MAX_WRITES)
 
     async def begin(self, deadline: float) -> SyncConnection:
         self._find_replica()
@@ -210,7 +215,9 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         if (pooled := self._overlay) is None:
             return None
         statement = call.statement
-        obstacle = overlay.obstacle_in(statement)
+        obstacle = (
+            "it has a large batch of writes" if isinstance(call, series.Joined) else overlay.obstacle_in(statement)
+        )
         if obstacle is None and statement.kind is not Kind.READ:
             obstacle = self._unsent.obstacle(call)
         if obstacle is None and not connection.usable:
@@ -288,7 +295,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         await self._send_writes(connection)
         return await super()._run(connection, call)
 
-    async def _run_series(self, connection: SyncConnection, calls: Sequence[Call]) -> list[Result] | None:
+    async def _run_series(self, connection: SyncConnection, calls: Sequence[Call]) -> list[Result]:
         """Run the calls, stopping before one that fails. The caller then runs that one separately to get its error."""
         await self._check_leader(connection)
         results: list[Result] = []
@@ -296,7 +303,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             await self._make_room_for(connection, call)
             if (outcome := self._run_on_replica(connection, call)) is None:
                 await self._send_writes(connection)
-                return results + (await super()._run_series(connection, calls[len(results) :]) or [])
+                return results + await super()._run_series(connection, calls[len(results) :])
             if isinstance(outcome, errors.Refused):
                 break
             results.append(outcome)

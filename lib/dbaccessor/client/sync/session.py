@@ -73,12 +73,12 @@ class Session:
             raise outcome
         return outcome
 
-    def run_series(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> list[Result] | None:
-        """Repeat a write that has just succeeded in this transaction, once for each row.
+    def run_series(self, calls: Sequence[Call]) -> list[Result]:
+        """Run writes after the transaction's first one. Return the results of the leading calls that were run."""
+        return self._guarded(self._run_series, calls)
 
-        Return the results of the leading rows that were run, or None if none was.
-        """
-        return self._guarded(self._run_series, [Call(statement, values) for values in rows])
+    def stays_on_replica(self, write_count: int) -> bool:
+        return self.transaction.replayable is not None and self.transaction.replayable.stays_on_replica(write_count)
 
     def commit(self) -> None:
         """Commit the transaction, if there is one. Of our errors, only Indefinite leaves the outcome unknown."""
@@ -225,10 +225,10 @@ class Session:
         transaction.failure = None
         return outcome
 
-    def _run_series(self, calls: Sequence[Call]) -> list[Result] | None:
+    def _run_series(self, calls: Sequence[Call]) -> list[Result]:
         transaction = self.transaction
         if transaction.replayable is None:  # It has ended, or has failed.
-            return None
+            return []
         return self._continue_with(transaction.replayable.run_series, calls)
 
     def _continue_with(self, step: Callable[[*_Arguments], Coroutine[Any, Any, _T]], *arguments: *_Arguments) -> _T:

@@ -18,12 +18,15 @@ _COUNTS = wire.encode(STILL_LEADS)
 
 
 class Call:
-    """A statement with its parameters, encoded once so that it can be sent repeatedly. Raises Refused."""
+    """A statement with its parameters, encoded once so that it can be sent repeatedly. Raises Refused.
 
-    def __init__(self, statement: Statement, values: tuple[Value, ...]) -> None:
+    `sql` replaces the statement's text with one that only has other literals or more rows.
+    """
+
+    def __init__(self, statement: Statement, values: tuple[Value, ...], sql: str | None = None) -> None:
         self.statement = statement
         self.params = values
-        self.sql = statement.sql
+        self.sql = sql or statement.sql
         if statement.kind is Kind.READ:
             self.request = encode_query(self.sql, values)
         elif statement.returning:

@@ -1,27 +1,28 @@
-"""Runs one write with many parameter sets in two round trips, within an open transaction. No I/O.
+"""Runs many writes in two round trips, within an open transaction. No I/O.
 
 The node runs each request even if an earlier one has failed. The series therefore runs in a savepoint, which is rolled
-back after a failure. The caller then runs the writes one by one, and stops at the one that fails.
+back after a failure. The caller then looks for the write that fails (`dbaccessor.client.core.batching`).
 """
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.calls import Call, encode
+from dbaccessor.dqlite.protocol.calls import Call, encode, encode_query
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import tokens
 from dbaccessor.sql.statements import Statement
+from dbaccessor.sql.writes import Write
 
 if TYPE_CHECKING:  # A job imports this module through the DB-API, and has no connection to a node.
     from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 
 # The responses to this many requests fit in the socket buffers, so neither side blocks waiting for the other to read.
-MAX_CALLS: Final = 250
-MAX_BYTES: Final = 1 << 20
+MAX_REQUESTS: Final = 250
+JOINED_REQUESTS: Final = 4
 
 _ROW: Final = "ha_controller_row"
 # A failure may end the transaction, and a later write would then autocommit. But the node stops a request at its first
@@ -31,23 +32,54 @@ _GUARD: Final = f"RELEASE {_ROW}; SAVEPOINT {_ROW}"
 _BEGIN: Final = f"SAVEPOINT ha_controller_series; SAVEPOINT {_ROW}"
 _KEEP: Final = "RELEASE ha_controller_series"
 _TAKE_BACK: Final = f"ROLLBACK TO ha_controller_series; {_KEEP}"
+_READ_TOTAL: Final = encode_query("SELECT total_changes()", ())
 
 
-def fits(statement: Statement) -> bool:
-    """Return whether the statement can run as a series. With OR ROLLBACK, no row may run after a failed one."""
-    return statement.counts_rows and not statement.returning and "rollback" not in statement.sql.lower()
+class Joined(Call):
+    """Similar writes in a single request, which costs the node a tenth of separate requests.
 
-
-async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float) -> list[Result] | None:
-    """Return the result of each call, or None if nothing was changed. All calls share a statement that `fits`.
-
-    Each call may take `seconds`. After any exception, the transaction must be rolled back.
+    The node only reports the last one's row count, so the sum is taken from `total_changes()`. That is correct only if
+    the writes change no rows indirectly. Only `run` can send this call.
     """
-    statement = calls[0].statement
-    sql_tokens = tokens.split(statement.sql)
-    guarded_sql = f"{_GUARD}; {statement.sql[sql_tokens[0].start : sql_tokens[-1].end]}"
-    requests = b"".join(_request(guarded_sql, call.params) for call in calls)
-    async with connection.conversation(seconds, changes=False, is_statement=True):
+
+    def __init__(self, writes: Sequence[Write]) -> None:
+        self.writes = writes
+        self.statement = writes[0].template.statement
+        self.statements = [template.statement for template in {write.template for write in writes}]
+        self.sql = ";".join([write.sql for write in writes])
+        self.params = all_values(writes)
+        # The first guard makes any full-text index write its pending rows before the total is read.
+        guarded = _request(f"{_GUARD}; {self.sql}", self.params)
+        self.request = b"".join((_request(_GUARD), _READ_TOTAL, guarded, _READ_TOTAL))
+
+    def itemize(self, result: Result) -> list[tuple[Statement, Result]]:
+        """Return results that leave the connection's counters as the writes' own results would."""
+        if result._rowid.value == 0 and self.writes[0].template.form.inserts_one_row:
+            return [
+                (write.template.statement, Result(0, 1)) for write in self.writes
+            ]  # Its meaning depends on the table.
+        return [(self.statement, result)]
+
+
+def call_of(write: Write) -> Call:
+    return Call(write.template.statement, write.values, write.sql)
+
+
+def all_values(writes: Sequence[Write]) -> tuple[wire.Value, ...]:
+    return tuple(itertools.chain.from_iterable([write.values for write in writes]))
+
+
+async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float) -> list[Result]:
+    """Return the result of each call, or no results if one has failed and nothing was changed.
+
+    Each write may take `seconds`. After any exception, the transaction must be rolled back.
+    """
+    requests = b"".join(
+        call.request if isinstance(call, Joined) else _request(f"{_GUARD}; {call.sql}", call.params) for call in calls
+    )
+    # Joined writes are slow only in sum, which is no reason to suspect them of having brought the leader down.
+    is_statement = not any(isinstance(call, Joined) for call in calls)
+    async with connection.conversation(seconds, changes=False, is_statement=is_statement):
         try:
             connection.send(_request(_BEGIN) + requests)
             connection.expect(await connection.receive(), wire.Result, changes=False)
@@ -59,7 +91,7 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
             raise
         if isinstance(final_response, wire.Failure):  # A write has ended the transaction.
             connection.expect(failure or final_response, wire.Result, changes=False)
-    return results if failure is None else None
+    return results if failure is None else []
 
 
 async def _read_results(
@@ -69,13 +101,27 @@ async def _read_results(
     results = []
     failure = None
     for call in calls:
-        response = await connection.receive()
+        response = await (_read_joined(connection, call, seconds) if isinstance(call, Joined) else connection.receive())
         connection.note_progress(seconds)
         if not isinstance(response, wire.Failure) or errors.spoils_connection(response.code):
             results.append(Result.of(call.statement, connection.expect(response, wire.Result, changes=False)))
         elif failure is None or _ROW not in response.message:
             failure = response
     return results, failure
+
+
+async def _read_joined(connection: BaseConnection, call: Joined, seconds: float) -> wire.Response:
+    """Return the first failure among the call's responses, or else one response for all its writes."""
+    connection.note_progress(seconds * len(call.writes))
+    guard_response = await connection.receive()
+    total_before = (await connection.read_rows()).scalar()
+    response = await connection.receive()
+    total_after = (await connection.read_rows()).scalar()
+    if not isinstance(guard_response, wire.Result):
+        return guard_response
+    if not isinstance(response, wire.Result):
+        return response
+    return wire.Result(response.last_insert_id, total_after - total_before)
 
 
 def _request(sql: str, values: tuple[wire.Value, ...] = ()) -> bytes:

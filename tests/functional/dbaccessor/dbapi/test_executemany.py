@@ -1,4 +1,4 @@
-"""`executemany` needs no round trip per row, and stores the same data as running each statement in turn."""
+"""`executemany` and scripts need no request per row, and have the outcome of running each statement in turn."""
 
 import asyncio
 import contextlib
@@ -8,8 +8,10 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi, errors
+from dbaccessor.client.core import batching
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.dqlite.protocol.connection import Connection
+from injection import request_counts
 from injection.lost_requests import lose as lose
 
 # The trigger is there because a full-text index changes SQLite's count of rows when it writes.
@@ -101,8 +103,10 @@ def test_no_row_is_stored_after_one_has_ended_the_transaction(connect):
     assert connect().execute(CHANGED).scalar() == 0
 
 
-def test_no_row_of_a_series_is_stored_after_a_trigger_has_ended_the_transaction(connect, empty):
-    """Only the asyncio client sends a series although the schema has such a trigger."""
+def test_no_row_of_a_series_is_stored_after_a_trigger_has_ended_the_transaction(connect, empty, monkeypatch):
+    """The schema check prevents this series, but a lack of memory can end a transaction too."""
+    monkeypatch.setattr(batching, "_MAY_END_TRANSACTION", "0")
+    monkeypatch.setattr(batching, "_schema_query", batching._schema_query.__wrapped__)
 
     async def story():
         async with await dbaccessor.connect_async(**empty) as database, database.transaction() as tx:
@@ -187,3 +191,163 @@ def test_asyncio_takes_few_round_trips_and_stops_at_the_row_that_fails(connect, 
 
     assert sum(sends) < MAX_SENDS
     assert connect().execute(CHANGED).scalar() == len(ROWS)
+
+
+TABLES = """
+    CREATE TABLE a (id INTEGER PRIMARY KEY, n UNIQUE);
+    CREATE TABLE b (id PRIMARY KEY, n) WITHOUT ROWID;
+    CREATE TABLE c (id UNIQUE ON CONFLICT IGNORE, n);
+"""
+STATE = (
+    "SELECT changes(), total_changes(), last_insert_rowid()",
+    *(f"SELECT * FROM {table} ORDER BY id" for table in "abc"),
+)
+MANY = range(1, 1001)
+SCRIPTS = {
+    "inserts": [f"INSERT INTO a VALUES({n},'it''s; {n}')" for n in MANY],
+    "two tables": [f"INSERT INTO {table} VALUES ({n}, {n})" for n in MANY for table in "ab"],
+    "row 0 last": [f"INSERT INTO {table} VALUES ({n}, {n})" for n in range(300, -1, -1) for table in "ba"],
+    "no rowids": ["INSERT INTO a VALUES (7, 7)", "COMMIT", "BEGIN", *(f"INSERT INTO b VALUES ({n}, 0)" for n in MANY)],
+    "upserts": [f"INSERT INTO a VALUES ({n % 300 + 1}, {n}) ON CONFLICT DO UPDATE SET n = -n" for n in MANY],
+    "ranges": [
+        *(f"INSERT INTO a VALUES ({n}, {n}), (-{n}, NULL)" for n in MANY),
+        *(f"UPDATE a SET n = n + 0.25 WHERE id BETWEEN {n} AND {n + n % 3 - 1}" for n in MANY),
+        *(f"DELETE FROM a WHERE id = {3 * n}" for n in MANY),
+    ],
+}
+SLOW_SCRIPTS = {
+    "failure": [f"INSERT INTO a VALUES ({n}, {n % 777})" for n in MANY],
+    "or fail": [f"INSERT OR FAIL INTO a VALUES ({n}, {n % 77})" for n in MANY],
+    "or rollback": [f"INSERT {'OR ROLLBACK' * (n > 40)} INTO a VALUES ({n}, {n % 77})" for n in MANY],
+    "syntax error": [*SCRIPTS["inserts"][:99], "INSERT INTO a VALUES (0x, 1)", *SCRIPTS["inserts"][99:]],
+    "ignored rows": [f"INSERT INTO {table} VALUES ({n % 90}, {n})" for n in range(1, 90) for table in "acc"],
+    "counters": [
+        sql
+        for n in range(30)
+        for sql in (f"INSERT INTO a (n) VALUES ({n})", "INSERT INTO c VALUES (last_insert_rowid(), 1)")
+    ],
+}
+
+
+def outcome(db, run):
+    """Return what `run` returns or raises, and the state that it leaves."""
+    try:
+        result = run(db)
+    except sqlite3.Error as error:
+        # After a failed statement, SQLite's changes() and last_insert_rowid() differ from ours.
+        return str(error), db.in_transaction, db.total_changes, [db.execute(sql).fetchall() for sql in STATE[1:]]
+    return result, db.in_transaction, [db.execute(sql).fetchall() for sql in STATE]
+
+
+def outcome_in_sqlite3(run, schema=TABLES):
+    with contextlib.closing(sqlite3.connect(":memory:")) as local:
+        local.executescript(schema)
+        return outcome(local, run)
+
+
+@pytest.fixture
+def db(empty):
+    with contextlib.closing(dbaccessor.connect(**empty, like_sqlite3=True)) as db:
+        yield db
+
+
+@pytest.mark.parametrize("name", [*SCRIPTS, *SLOW_SCRIPTS])
+def test_script_leaves_what_it_leaves_in_sqlite3(db, monkeypatch, name):
+    script = {**SCRIPTS, **SLOW_SCRIPTS}[name]
+
+    def run(db):
+        db.executescript(";\n".join(["BEGIN", *script]))
+
+    db.executescript(TABLES)
+    requests = request_counts.watch(monkeypatch)
+
+    assert outcome(db, run) == outcome_in_sqlite3(run)
+    assert name in SLOW_SCRIPTS or len(requests) < 40 + len(script) / 10
+
+
+@pytest.mark.parametrize(
+    ("sql", "row"),
+    [
+        ("UPDATE a SET n = -n WHERE id BETWEEN ?1 AND ?2;", lambda n: (n, n + n % 3 - 1)),
+        ("DELETE FROM a WHERE id = :id -- A comment.", lambda n: {"id": 3 * n}),
+        ("INSERT OR IGNORE INTO a VALUES (?, ?)", lambda n: (2001 - n, -n)),
+        ("INSERT INTO a (n) SELECT -id FROM a WHERE id = ?", lambda n: (2 * n,)),
+    ],
+)
+def test_rows_share_requests_and_are_counted_as_in_sqlite3(db, monkeypatch, sql, row):
+    def run(db):
+        db.executemany("INSERT INTO a VALUES (?, ?)", [(n, n) for n in range(1, 1200)])
+        return db.executemany(sql, list(map(row, MANY))).rowcount
+
+    db.executescript(TABLES)
+    requests = request_counts.watch(monkeypatch)
+
+    assert outcome(db, run) == outcome_in_sqlite3(run)
+    assert len(requests) < 40 + len(MANY) / 10
+
+
+@pytest.mark.parametrize(
+    ("schema", "sql"),
+    [
+        ("CREATE TRIGGER copy AFTER UPDATE ON A BEGIN DELETE FROM b WHERE id = new.id; END", "UPDATE a SET n = 0 - ?1"),
+        ("CREATE TABLE child (id REFERENCES A ON DELETE CASCADE)", "DELETE FROM a"),
+        ("CREATE TABLE child (id REFERENCES a (n) ON UPDATE SET NULL)", "UPDATE a SET n = 0 - ?1"),
+        ("CREATE TABLE child (id REFERENCES a ON DELETE SET NULL)", "REPLACE INTO a SELECT id, n FROM a"),
+        ("CREATE VIRTUAL TABLE words USING fts5(id)", "DELETE FROM words"),
+    ],
+)
+def test_counters_leave_out_indirect_changes_as_in_sqlite3(db, schema, sql):
+    db.executescript(f"PRAGMA foreign_keys = ON; {TABLES} {schema}")
+    for table in ("a (id, n)", "b (id, n)", "child (id)", "words (id)"):
+        if table[0] in "ab" or table.split()[0] in schema:
+            db.executemany(f"INSERT INTO {table} SELECT ?1{', ?1' * table.count(',')}", [(n,) for n in range(1, 41)])
+
+    assert db.executemany(f"{sql} WHERE id = ?1", [(n,) for n in range(1, 51)]).rowcount == 40
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_joined_writes_are_replayed_only_if_they_change_as_many_rows(db, empty, lose, is_changed):
+    async def interfere():
+        async with await dbaccessor.connect_async(**empty) as other:
+            await other.execute("DELETE FROM a WHERE id = ?", (50 * is_changed,))
+
+    db.executescript(f"{TABLES} BEGIN; {';'.join(f'INSERT INTO a VALUES ({n}, {n})' for n in MANY)}; COMMIT")
+    db.executemany("UPDATE a SET n = n + 5000 WHERE id = ?", [(n,) for n in MANY])
+    lost = lose(b"DELETE FROM b", arrives=True, then=lambda _: asyncio.run(interfere()))
+
+    with pytest.raises(dbapi.Unavailable, match="different result") if is_changed else contextlib.nullcontext():
+        db.execute("DELETE FROM b")
+        db.commit()
+
+    db.rollback()
+    assert lost and db.execute("SELECT count(*) FROM a WHERE n = id + 5000").fetchone() == (0 if is_changed else 1000,)
+
+
+def test_asyncio_shares_requests_and_keeps_its_counters(db, empty, monkeypatch):
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database, database.transaction() as tx:
+            assert (await tx.executemany("INSERT INTO a VALUES (?, ?)", [(n, n) for n in MANY])).rows_affected == 1000
+            assert (await tx.query("SELECT changes(), last_insert_rowid()")).one() == (1, 1000)
+            assert (await tx.executemany("DELETE FROM a WHERE id = ?", [(2 * n,) for n in MANY])).rows_affected == 500
+            await tx.executescript(";".join(f"INSERT INTO b VALUES ({n}, 'x')" for n in MANY))
+            with pytest.raises(errors.Refused, match="value 2"):
+                await tx.executemany("INSERT INTO c VALUES (?, ?)", [*ROWS[:9], (0, object()), *ROWS[9:]])
+
+    db.executescript(TABLES)
+    requests = request_counts.watch(monkeypatch)
+
+    asyncio.run(story())
+
+    assert len(requests) < 250
+    assert [db.execute(f"SELECT count(*) FROM {table}").fetchone()[0] for table in "abc"] == [500, 1000, 9]
+
+
+def test_asyncio_row_cannot_hide_the_foreign_key_violation_of_an_earlier_one(db, empty):
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await database.executemany("INSERT INTO node VALUES (?, ?)", [(n, n + (n == 5)) for n in range(20)])
+
+    db.execute("CREATE TABLE node (id INTEGER PRIMARY KEY, parent REFERENCES node)")
+
+    with pytest.raises(errors.ConstraintFailed):
+        asyncio.run(story())

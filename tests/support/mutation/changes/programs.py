@@ -17,8 +17,8 @@ CHANGES = (
     ),
     Change(
         "executemany puts rows together whose values depend on each other",
-        "dbaccessor.dbapi.batching:_around_row",
-        "lambda statement: original(statement) or (statement.sql.partition('(?')[0], '')",
+        "dbaccessor.sql.writes:_around_row",
+        "lambda statement, tokens: original(statement, tokens) or (statement.sql.partition('(?')[0], '')",
         "tests/functional/dbaccessor/dbapi/like_sqlite3/test_writes.py::test_executemany_leaves_the_rows_that_sqlite3_leaves",
     ),
     Change(
@@ -44,6 +44,18 @@ CHANGES = (
         "dbaccessor.dqlite.protocol.series:_TAKE_BACK",
         "_KEEP",
         "tests/functional/dbaccessor/dbapi/test_executemany.py::test_updates_leave_what_they_leave_in_sqlite3",
+    ),
+    Change(
+        "the row count of executemany includes the rows that triggers and foreign keys change",
+        "dbaccessor.client.core.batching:_MAY_MISCOUNT",
+        "'0'",
+        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_counters_leave_out_indirect_changes_as_in_sqlite3",
+    ),
+    Change(
+        "a replay misreads the responses to joined writes",
+        "dbaccessor.client.core.replay:ReplayableTransaction._run_again",
+        "lambda self, connection, call: self._run(connection, call)",
+        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_joined_writes_are_replayed_only_if_they_change_as_many_rows",
     ),
     Change(
         "a library writes into a redirected file, past the cluster",
