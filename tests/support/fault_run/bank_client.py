@@ -1,7 +1,7 @@
 """The per-machine client in a fault run of local reads. It transfers money and reads at every level.
 
-It also runs the workloads of `fault_run.archives`, `fault_run.migrations` and `fault_run.orders` on the same database,
-and that of `fault_run.chain` on another.
+It also runs the workloads of `fault_run.archives`, `fault_run.batches`, `fault_run.migrations` and `fault_run.orders`
+on the same database, and that of `fault_run.chain` on another.
 
 Its arguments are the member's directory, the history file and a seed. `fault_run.on_local_reads` starts it.
 """
@@ -26,7 +26,7 @@ import dbaccessor
 from clusters import commit_paths
 from dbaccessor import dbapi
 from dbaccessor.client.local_reads.reader import LocalReader
-from fault_run import archives, chain, migrations, orders
+from fault_run import archives, batches, chain, migrations, orders
 
 ACCOUNTS = 2500  # A cursor fetches them in three batches.
 STALE_SECONDS = 0.3
@@ -99,6 +99,7 @@ class Bank:
             (self._shape_on_the_leader, {}),
             (self._shape_with_types, {"detect_types": sqlite3.PARSE_DECLTYPES}),
             *[(self._order, {})] * orders.THREADS,
+            (self._batch, {}),
             (self._link_in_transaction, {"database": chain.DATABASE}),
             (self._link_in_transaction, {"database": chain.DATABASE, "like_sqlite3": True, "timeout": 10}),
             *[(self._write_in_bursts, autocommit)] * _BURST_THREADS,
@@ -190,6 +191,10 @@ class Bank:
         orders.order(db, self._random, self._record)
         # A machine's threads wake together, so that they contend for the write lock without holding it constantly.
         time.sleep(_ORDER_SECONDS - (time.monotonic() + self._order_phase) % _ORDER_SECONDS)
+
+    def _batch(self, db: dbapi.Connection, floor: list[int]) -> None:
+        batches.commit_one(db, self._record)
+        self._pause(3)
 
     def _link_in_transaction(self, db: dbapi.Connection, floor: list[int]) -> None:
         chain.transact(db, self._random, self._record)

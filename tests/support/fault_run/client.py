@@ -34,7 +34,7 @@ from dbaccessor.client.connectors import OutsideConnector
 from dbaccessor.client.sync import client as blocking
 from dbaccessor.network.tls import tls_contexts
 from demo import history
-from fault_run import dbapi_writes
+from fault_run import batches, dbapi_writes
 
 _OP_SECONDS = 5.0  # Longer than most pauses, so that an operation that waited on a paused leader still counts.
 _PAUSE_SECONDS = 0.15
@@ -50,6 +50,7 @@ _SCHEMA = {
         "CREATE INDEX IF NOT EXISTS entry_number ON entry (writer, number)",
         "CREATE INDEX IF NOT EXISTS entry_ticket ON entry (ticket)",
         dbapi_writes.SCHEMA,
+        *batches.SCHEMA,
     ),
     "registers": ("CREATE TABLE IF NOT EXISTS register (name TEXT NOT NULL PRIMARY KEY, value TEXT NOT NULL)",),
     "bank": (
@@ -152,15 +153,24 @@ class Append(Client):
     async def ask(self) -> None:
         self._number += 1  # Never reused, whatever the outcome.
         mine = (self.name, self._number)
+        has_batch = self._number % 4 == 2
 
         async def append(tx: Transaction) -> dict[str, Any]:
+            if has_batch:
+                await batches.write_async(tx, batches.name_of(*mine))
             await tx.execute(
                 "INSERT INTO entry (writer, number, ticket) SELECT ?, ?, coalesce(max(ticket), 0) + 1 FROM entry", mine
             )
             found = await tx.query("SELECT ticket FROM entry WHERE writer = ? AND number = ?", mine)
             return {"ticket": found.rows[-1][0]}
 
-        await self.record("append", lambda: self.write(append), number=self._number)
+        async def in_a_block() -> dict[str, Any]:
+            """Unlike `run`, a block is replayed after a failover."""
+            async with self.database.transaction(deadline_seconds=_OP_SECONDS) as tx:
+                return await append(tx)
+
+        question = in_a_block if self._number % 8 == 2 else lambda: self.write(append)
+        await self.record("append", question, number=self._number, has_batch=has_batch)
 
 
 class DbApi(Append):
@@ -187,15 +197,16 @@ class DbApi(Append):
         self._number += 1
         row = {"writer": self.name, "number": self._number}
         way = self._choose()
+        has_batch = way == self._writer.in_batches
 
         async def append() -> dict[str, Any]:
             return {"ticket": await asyncio.to_thread(way, row)}
 
-        await self.record("append", append, number=self._number, way=way.__name__)
+        await self.record("append", append, number=self._number, way=way.__name__, has_batch=has_batch)
 
     def _choose(self) -> Callable[[dict[str, object]], int | None]:
         ways = (self._writer.by_itself, self._writer.after_rollback, self._writer.with_ballast, self._writer.slowly)
-        return self.rng.choices(ways, (32, 2, 1, 15))[0]
+        return self.rng.choices((*ways, self._writer.in_batches), (32, 2, 1, 15, 15))[0]
 
 
 class InStep(Append):
@@ -388,9 +399,14 @@ KINDS: dict[str, type[Client]] = {
 async def read_everything(to: Callable[[str], Database]) -> None:
     """Record the final state. Raises DbAccessorError if it cannot be read in time."""
     found = {}
-    queries = {"entries": _READ_ENTRIES, "registers": _READ_REGISTERS, "bank": _READ_ACCOUNTS}
-    for name, sql in {**queries, "transfers": _READ_TRANSFERS}.items():
-        database = to(name if name in queries else "bank")
+    for name, database_name, sql in (
+        ("entries", "entries", _READ_ENTRIES),
+        ("batches", "entries", batches.SUMMARY),
+        ("registers", "registers", _READ_REGISTERS),
+        ("bank", "bank", _READ_ACCOUNTS),
+        ("transfers", "bank", _READ_TRANSFERS),
+    ):
+        database = to(database_name)
 
         # Write first, which proves that the responding node is the leader and has all the data.
         async def poll(tx: Transaction, sql: str = sql) -> list[tuple[Any, ...]]:

@@ -8,6 +8,7 @@ import time
 from dbaccessor import dbapi, errors
 from dbaccessor.client.sync.client import Client
 from dbaccessor.client.sync.session import Limits, Session
+from fault_run import batches
 
 SCHEMA = "CREATE TABLE IF NOT EXISTS ballast (writer TEXT NOT NULL PRIMARY KEY, data BLOB NOT NULL)"
 _APPEND = "INSERT INTO entry (writer, number, ticket) SELECT :writer, :number, coalesce(max(ticket), 0) + 1 FROM entry"
@@ -54,6 +55,17 @@ class Writer:
             ticket = self._db.execute("SELECT coalesce(max(ticket), 0) FROM entry").scalar() + 1
             time.sleep(0.1)
             self._db.execute("INSERT INTO entry VALUES (:writer, :number, :ticket)", {**row, "ticket": ticket})
+        return ticket
+
+    def in_batches(self, row: dict[str, object]) -> int:
+        """Commit the row with a batch of `fault_run.batches`."""
+        with _untranslated():
+            try:
+                batches.write(self._db, batches.name_of(**row))
+                ticket: int = self._db.execute(APPEND_RETURNING, row).scalar()
+                self._db.commit()
+            finally:
+                self._db.rollback()
         return ticket
 
     def after_rollback(self, row: dict[str, object]) -> int:

@@ -26,7 +26,7 @@ from clusters import served_members
 from clusters.cut_cluster import CutCluster
 from dbaccessor import authority
 from dbaccessor.client.local_reads import shared_state
-from fault_run import archives, bank_client, bank_verdict, chain, chain_verdict, migrations, orders
+from fault_run import archives, bank_client, bank_verdict, batches, chain, chain_verdict, migrations, orders
 
 _WAIT_SECONDS = 180
 _SETTLE_SECONDS = 60
@@ -202,6 +202,7 @@ def run(root: Path, count: int, seconds: float, seed: int, release: str | None =
             stage.start(n)
         assert stage.settle(_WAIT_SECONDS), "the cluster does not form"
         stage.ask(bank_client.SCHEMA + archives.SCHEMA + orders.SCHEMA + ";".join(migrations.script(0)))
+        stage.ask(";".join(batches.SCHEMA))
         stage.ask(chain.SCHEMA.strip("; \n"), chain.DATABASE)
         for n in stage.numbers:
             stage.start_client(n)
@@ -217,6 +218,7 @@ def run(root: Path, count: int, seconds: float, seed: int, release: str | None =
             found.append(f"the archive is empty or torn: {archive}")
         purchases = stage.ask(orders.PURCHASES)
         items = stage.ask(orders.ITEMS)
+        parts = stage.ask(batches.SUMMARY)
         links = stage.ask(chain.LINKS, chain.DATABASE)
         seats = dict(stage.ask(chain.SEATS, chain.DATABASE))
     history = stage.history()
@@ -229,6 +231,8 @@ def run(root: Path, count: int, seconds: float, seed: int, release: str | None =
     found += bank_verdict.problems(history, tokens)
     found += migrations.problems(history, generation)
     found += orders.problems(history, purchases, items)
+    stored, failed = ([line["token"] for line in history if line["kind"] == kind] for kind in ("batch", "batch failed"))
+    found += batches.problems(parts, stored, failed)
     found += chain_verdict.problems(history, links, seats)
     return found + _coverage_gaps(history)
 
@@ -246,7 +250,8 @@ def _coverage_gaps(history: list[bank_verdict.Line]) -> list[str]:
     counts, paths = bank_verdict.counts(history), _count_commit_paths(history)
     local_kinds = {kind for kind, (_, local) in counts.items() if local}
     levels = ("linearizable", "request", "bounded", "async", "shape")
-    workloads = ("migration", "order", "shape on the leader", "shape with types", "shape async", *chain.WRITES_ALONE)
+    shapes = ("shape on the leader", "shape with types", "shape async")
+    workloads = ("migration", "order", "batch", *shapes, *chain.WRITES_ALONE)
     return [
         *(f"the history has no {kind}" for kind in workloads if kind not in counts),
         *(f"no {kind} read was local" for kind in levels if kind not in local_kinds),

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from demo import history
-from fault_run import health_verdict, linearizable
+from fault_run import batches, health_verdict, linearizable
 from fault_run.linearizable import NEVER, Op
 
 
@@ -80,6 +80,8 @@ def judge(events: Sequence[Mapping[str, Any]], balance: int) -> Verdict:
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     for one in made:
         counts[one.op][one.outcome] += 1
+        if one.facts.get("has_batch"):
+            counts["batch"][one.outcome] += 1
         if way := one.facts.get("way"):
             counts[f"DB-API {way}"][one.outcome] += 1
     for event in events:
@@ -96,6 +98,7 @@ def judge(events: Sequence[Mapping[str, Any]], balance: int) -> Verdict:
     problems = [
         *entries(made, last["entries"]),
         *tickets(made, last["entries"]),
+        *batched(made, last["entries"], last["batches"]),
         *counted(made),
         *registers(made, dict(last["registers"])),
         *bank(made, [money for _, money in last["bank"]], balance),
@@ -118,6 +121,13 @@ def entries(made: Sequence[Operation], rows: Sequence[Sequence[Any]]) -> list[st
         for what, numbers in history.judge(attempts, there).wrong.items():
             problems.append(f"rows of {writer}: {what}: {list(numbers)[:20]}")
     return problems
+
+
+def batched(made: Sequence[Operation], rows: Sequence[Sequence[Any]], summary: Sequence[Sequence[Any]]) -> list[str]:
+    """Check that a batch is stored, completely and once, exactly if the row of its transaction is."""
+    names = {batches.name_of(d.client, d.facts["number"]) for d in made if d.facts.get("has_batch")}
+    stored = names & {batches.name_of(writer, number) for writer, number, _ in rows}
+    return list(batches.problems(summary, stored, names - stored))
 
 
 def tickets(made: Sequence[Operation], rows: Sequence[Sequence[Any]]) -> list[str]:

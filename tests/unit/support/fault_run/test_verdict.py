@@ -10,6 +10,7 @@ from fault_run import verdict
 
 LAST = {
     "event": "last",
+    "batches": [],
     "entries": [["w", 1, 1], ["w", 2, 2]],
     "registers": [["a", "v2"]],
     "transfers": [["w", 1]],
