@@ -141,3 +141,21 @@ def test_wrong_or_negative_balances_are_found(balances: list[int]):
 
 def test_run_without_a_final_read_fails():
     assert verdict.judge(good().events, 100).problems
+
+
+@pytest.mark.parametrize(
+    ("summary", "problem"),
+    [
+        ([["w 1", 20, 1520, 111, 111]], ""),
+        ([], "lost batch: w 1"),
+        ([["w 1", 20, 1520, 111, 211]], "torn or repeated batch: w 1"),
+        ([["w 1", 19, 1520, 111, 111]], "torn or repeated batch: w 1"),
+        ([["w 1", 20, 1520, 111, 111], ["w 3", 20, 1520, 111, 111]], "batch stored despite its rollback: w 3"),
+    ],
+)
+def test_a_batch_is_stored_whole_and_only_with_its_row(summary: list[Any], problem: str):
+    story = Story().op("append", number=1, has_batch=True).op("append", "refused", number=3, has_batch=True)
+
+    problems = verdict.batched(verdict.pair(story.events), [["w", 1, 1]], summary)
+
+    assert [text.partition(" has ")[0] for text in problems] == ([problem] if problem else [])
