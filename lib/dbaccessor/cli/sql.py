@@ -13,7 +13,7 @@ from typing import ClassVar
 import msgspec
 
 from dbaccessor import dbapi, errors
-from dbaccessor.cli import interrupts, shell, table
+from dbaccessor.cli import interrupts, shell
 from dbaccessor.dbapi import dumps, pragmas
 from dbaccessor.sql import display, statements
 from dbaccessor.sql.statements import Kind
@@ -135,7 +135,7 @@ class Shell:
         if self._as_json:
             print(_as_json(document))
         else:
-            table.print_lines(map(table.Line, lines))
+            sys.stdout.writelines(f"{plain(line, None)}\n" for line in lines)
 
     def warn(self, sentence: str) -> None:
         print(plain(sentence), file=sys.stderr)

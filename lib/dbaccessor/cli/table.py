@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -19,11 +20,11 @@ class Line(NamedTuple):
 
 
 def columns(head: Sequence[str], rows: Iterable[Sequence[str]]) -> Iterator[str]:
-    """Yield a header line and one line per row. Non-printable characters are escaped."""
-    table = [tuple(plain(cell, None) for cell in row) for row in (head, *rows)]
-    widths = [min(max(len(row[i]) for row in table), _MAX_PADDING) for i in range(len(head))]
-    for row in table:
-        yield "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
+    """Return a header line and one line per row. Non-printable characters are escaped."""
+    table = [row if "".join(row).isprintable() else [plain(cell, None) for cell in row] for row in (head, *rows)]
+    widths = [min(max(map(len, map(operator.itemgetter(i), table))), _MAX_PADDING) for i in range(len(head))]
+    layout = "  ".join(f"{{:{width or ''}}}" for width in widths)
+    return (layout.format(*row).rstrip() for row in table)
 
 
 def print_lines(lines: Iterable[Line]) -> None:

@@ -9,12 +9,14 @@ def as_json(value: object) -> object:
     """Return the value in a form that JSON can express. JSON has neither bytes nor infinities."""
     if isinstance(value, bytes):
         return {"blob": value.hex()}
-    return {"real": str(value)} if value in (math.inf, -math.inf) else value
+    return {"real": str(value)} if isinstance(value, float) and math.isinf(value) else value
 
 
 def as_text(value: object) -> str:
     """Format a value that `as_json` returned."""
     match value:
+        case str() | int():
+            return str(value)
         case None:
             return "NULL"
         case {"blob": str(text)}:
