@@ -246,10 +246,14 @@ class Transactions:
         try:
             for call in calls:
                 for statement in call.statements if isinstance(call, Joined) else [call.statement]:
-                    self._temporary_names.check(statement, self._record.hidden_names)
+                    self.check_temporary_names(statement)
         except NotSupportedError:
             return []  # The writes before that one must run first.
-        results = self.wait_for(cast(WithSeries, self._session).run_series, calls)
+        try:
+            results = self.wait_for(cast(WithSeries, self._session).run_series, calls)
+        except errors.DbAccessorError:
+            self.counters.note_failure(calls[0].statement)
+            raise
         for call, result in zip(calls, results, strict=False):
             for statement, own_result in (
                 call.itemize(result) if isinstance(call, Joined) else [(call.statement, result)]

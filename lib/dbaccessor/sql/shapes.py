@@ -26,7 +26,9 @@ _SHAPE: Final = re.compile(
 )
 # A string matters if it may be a full-text query, or the name of a table or function.
 _HIDES_TOO_MUCH: Final = re.compile(
-    r"\bMATCH\b|''\s*+[(.]|(?:\.|\b(?:INTO|FROM|UPDATE(?:\s++OR\s++\w++)?))\s*+''", re.IGNORECASE
+    r"""\b(?:MATCH|SELECT)\b | \A(?!DELETE).*\bFROM\b | ''\s*+[(.]
+        | (?:\.|\b(?:INTO|FROM|IN|UPDATE(?:\s++OR\s++\w++)?))\s*+''  """,
+    re.VERBOSE | re.IGNORECASE | re.DOTALL,
 )
 
 

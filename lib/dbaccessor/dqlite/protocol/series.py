@@ -14,6 +14,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import Call, encode, encode_query
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import counters
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.writes import Write
 
@@ -32,6 +33,9 @@ _GUARD: Final = f"RELEASE {_ROW}; SAVEPOINT {_ROW}"
 _BEGIN: Final = f"SAVEPOINT ha_controller_series; SAVEPOINT {_ROW}"
 _KEEP: Final = "RELEASE ha_controller_series"
 _TAKE_BACK: Final = f"ROLLBACK TO ha_controller_series; {_KEEP}"
+# A rollback leaves `last_insert_rowid()` at a row that no longer exists.
+_READ_ROWID: Final = encode_query(counters.READ_ROWID, ())
+_RESTORE_ROWID: Final = f"SELECT 1 WHERE {counters.FUNCTION}(?)"
 _READ_TOTAL: Final = encode_query("SELECT total_changes()", ())
 
 
@@ -81,10 +85,13 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
     is_statement = not any(isinstance(call, Joined) for call in calls)
     async with connection.conversation(seconds, changes=False, is_statement=is_statement):
         try:
-            connection.send(_request(_BEGIN) + requests)
+            connection.send(_request(_BEGIN) + _READ_ROWID + requests)
             connection.expect(await connection.receive(), wire.Result, changes=False)
+            rowid = (await connection.read_rows()).scalar()
             results, failure = await _read_results(connection, calls, seconds)
-            connection.send(_request(_KEEP if failure is None else _TAKE_BACK))
+            connection.send(
+                _request(_KEEP) if failure is None else _request(f"{_TAKE_BACK}; {_RESTORE_ROWID}", (rowid,))
+            )
             final_response = await connection.receive()
         except BaseException:
             connection.close()  # Responses may still be pending.

@@ -342,6 +342,19 @@ def test_asyncio_shares_requests_and_keeps_its_counters(db, empty, monkeypatch):
     assert [db.execute(f"SELECT count(*) FROM {table}").fetchone()[0] for table in "abc"] == [500, 1000, 9]
 
 
+@pytest.mark.parametrize("failing", [2, 3, 40])
+def test_rows_that_were_taken_back_leave_no_rowid(db, empty, failing):
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database, database.transaction() as tx:
+            with pytest.raises(errors.ConstraintFailed):
+                await tx.executemany("INSERT INTO a VALUES (?, ?)", [(n, 1 if n == failing else n) for n in MANY])
+            return (await tx.query("SELECT last_insert_rowid()")).scalar()
+
+    db.executescript(TABLES)
+
+    assert asyncio.run(story()) == failing - 1
+
+
 def test_asyncio_row_cannot_hide_the_foreign_key_violation_of_an_earlier_one(db, empty):
     async def story():
         async with await dbaccessor.connect_async(**empty) as database:
