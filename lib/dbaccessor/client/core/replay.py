@@ -94,6 +94,7 @@ class ReplayableTransaction(Generic[_C]):
 
         A subclass may run only the first calls, and then returns fewer results.
         """
+        self._record_statement_kind(calls[-1])
         results = await self.run_with_replay(self._run_series, calls)
         for call, result in zip(calls, results, strict=False):
             self._journal.add(call, result)
