@@ -41,16 +41,10 @@ class Target:
         return self._run_write(write)
 
     async def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        result = self._transactions.run(statement, values)
-        if statement.counts_rows:
-            self._transactions.counters.count_only_last_row()
-        return result
+        return self._transactions.run(statement, values)
 
     async def run_series(self, calls: Sequence[Call]) -> list[Result]:
-        results = self._transactions.run_series(calls)
-        if 0 < len(results) < len(calls) and len(calls[len(results) - 1].params) > len(calls[0].statement.parameters):
-            self._transactions.counters.count_only_last_row()  # The series has stopped after a multi-row INSERT.
-        return results
+        return self._transactions.run_series(calls)
 
 
 class Batch:

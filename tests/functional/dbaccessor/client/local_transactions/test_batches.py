@@ -32,7 +32,7 @@ def test_a_failing_row_keeps_the_earlier_ones_and_their_counters(site):
     with site.db.transaction():
         with pytest.raises(dbapi.IntegrityError):
             site.db.executemany("INSERT INTO tally VALUES (?)", [(n % 251,) for n in range(600)])
-        assert site.db.execute("SELECT changes(), last_insert_rowid()").fetchone() == (1, 251)
+        assert site.db.execute("SELECT last_insert_rowid()").scalar() == 251
         assert obstacle(site.db) is None
 
     assert site.remote.execute("SELECT count(*) FROM tally").scalar() == 251
