@@ -68,7 +68,11 @@ def make_parser() -> argparse.ArgumentParser:
         "Show the cluster's health and its members. The exit status is 0 if the cluster is healthy, 3 if it is"
         " degraded, 4 if it has no quorum, and 5 if this member is stopped, starting or not responding.",
     )
-    shell = add("sql", "Run SQL statements. If none are given, read them from the terminal or stdin.")
+    shell = add(
+        "sql",
+        "Run SQL statements. If none are given, read them from the terminal or stdin. A script fails at its first error"
+        " or ROLLBACK. As in SQLite, foreign keys are only enforced after PRAGMA foreign_keys = ON.",
+    )
     shell.add_argument("statement", nargs="?", metavar="SQL", help="one or more statements")
     shell.add_argument("--write", action="store_true", help="allow writes; statements are read-only by default")
     shell.add_argument("--yes", action="store_true", help=argparse.SUPPRESS)  # This shell never prompts.

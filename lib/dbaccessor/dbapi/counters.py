@@ -94,10 +94,6 @@ class Counters:
         if _continues_after_insert(statement, tokens.split(statement.sql)):
             self._unknown[counters.ROWID] = "the last insert failed, possibly after some of its rows: use RETURNING"
 
-    def count_only_last_row(self) -> None:
-        """Correct `changes()` after one statement has inserted several rows of an `executemany`."""
-        self.changes = min(1, self.changes)
-
 
 class CounterCalls(rewriting.Rewrite):
     """Replaces calls to the three counter functions with their values.

@@ -12,6 +12,7 @@ import enum
 import functools
 import itertools
 import re
+import weakref
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -19,12 +20,12 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.sql import column_types, counters, internal_tables, parameters, result_columns
 from dbaccessor.sql.parameters import Parameters
-from dbaccessor.sql.tokens import Token, split, split_script, target
+from dbaccessor.sql.shapes import of as shape_of
+from dbaccessor.sql.tokens import Token, each, split, split_script, target
 from dbaccessor.sql.values import Value
 
 # The allowed database names. "" and ":memory:" would crash the node; "X-wal" and "X-journal" would open X.
 _DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9._-]{0,127}", re.IGNORECASE)
-MAX_SQL_BYTES = 1_000_000  # The lowest SQLITE_MAX_SQL_LENGTH that SQLite has had as its default.
 # SQLite compiles a chain of common table expressions by recursion, without a limit, and overflows the node's stack.
 MAX_COMMON_TABLES: Final = 2000
 # Their subqueries deepen that recursion, which takes quadratic time. This limits the sum of their depths.
@@ -81,7 +82,8 @@ class Statement:
     @functools.cached_property
     def changes_setting(self) -> bool:
         """Return whether this is a pragma that counts as a query, but leaves a value on its connection."""
-        return self.verb == "PRAGMA" and any(token.is_word(*_SETTINGS) for token in split(self.sql)[:-1])
+        head = list(itertools.islice(each(self.sql), 5)) if self.verb == "PRAGMA" else []  # PRAGMA main . name =
+        return any(token.is_word(*_SETTINGS) for token in head[:-1])
 
     @functools.cached_property
     def with_types(self) -> Statement:
@@ -126,6 +128,7 @@ _KINDS: Final = {
     **dict.fromkeys(("SAVEPOINT", "RELEASE"), Kind.SAVEPOINT),
     **dict.fromkeys(("BEGIN", "COMMIT", "END", "ROLLBACK"), Kind.CONTROL),
 }
+_VERBS_HINT: Final = "begin it with a keyword such as SELECT, INSERT, UPDATE, DELETE or CREATE"
 _COUNTED_VERBS = frozenset({"INSERT", "REPLACE", "UPDATE", "DELETE"})
 # These pragmas affect only the current transaction or connection.
 _SETTINGS: Final = ("DEFER_FOREIGN_KEYS", "SECURE_DELETE")
@@ -200,7 +203,7 @@ def read_script(text: str) -> list[str]:
     verbs = []
     for number, sql in enumerate(script, 1):
         try:
-            verbs.append(check(sql).verb)
+            verbs.append(check(shape_of(sql) or sql).verb)
         except errors.Refused as error:
             raise errors.Refused(f"statement {number}: {error}") from error
     return script[1:-1] if verbs[:1] == ["BEGIN"] and verbs[-1] in ("COMMIT", "END") else script
@@ -223,8 +226,6 @@ def dropped_table(sql: str) -> str | None:
 def _read(sql: str) -> Statement:
     if problem := parameters.text_problem(sql):
         raise errors.Refused(f"the statement {problem}")
-    if len(sql.encode()) > MAX_SQL_BYTES:
-        raise errors.Refused(f"the statement is longer than {MAX_SQL_BYTES} bytes")
     if sql.endswith("/*"):
         sql += " "  # Otherwise SQLite sees two operators, and the node a second statement.
     tokens = split(sql)
@@ -236,8 +237,8 @@ def _read(sql: str) -> Statement:
     verb = _verb(words)
     if verb not in _KINDS:
         space = next((character for character in verb if character.isspace()), None)
-        hint = f": replace the non-ASCII space (U+{ord(space):04X}) with an ordinary one" if space else ""
-        raise errors.Refused(f"{verb} is not a statement that can be sent{hint}")
+        hint = f"replace the non-ASCII space (U+{ord(space):04X}) with an ordinary one" if space else _VERBS_HINT
+        raise errors.Refused(f"unknown or unsupported SQL statement {verb}: {hint}")
     kind = _KINDS[verb]
     if verb == "PRAGMA":
         kind = _check_pragma(tokens)
@@ -268,12 +269,14 @@ def _read(sql: str) -> Statement:
 
 _read_short = functools.lru_cache(maxsize=256)(_read)
 _long_cache: dict[str, Statement] = {}
+# A caller that has read a statement in a thread keeps it, so that its event loop never has to read it again.
+_long_in_use: weakref.WeakValueDictionary[str, Statement] = weakref.WeakValueDictionary()
 
 
 def _read_long(sql: str) -> Statement:
     # There is no lock, because a fork could leave it locked. Each dict operation is atomic.
-    if (statement := _long_cache.get(sql)) is None:
-        statement = _long_cache[sql] = _read(sql)
+    if (statement := _long_cache.get(sql) or _long_in_use.get(sql)) is None:
+        statement = _long_cache[sql] = _long_in_use[sql] = _read(sql)
         cached_sql = list(_long_cache)
         surplus = sum(map(len, cached_sql)) - _MAX_LONG_CHARACTERS
         for oldest in cached_sql:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
 import msgspec
@@ -32,6 +33,8 @@ _GRACE_SECONDS = 60.0
 # The timeout for one part of a backup. The first part comes only after all databases have been copied.
 _PART_SECONDS = 600.0
 _MAX_ROWS = 100_000
+# Parsing a long statement can take seconds. One thread does it all, because each one competes with the event loop.
+_PARSER_THREAD = ThreadPoolExecutor(1, thread_name_prefix="sql-parser")
 
 
 class SqlRequest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
@@ -59,6 +62,7 @@ class BackupRequest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 _Request = TypeVar("_Request", SqlRequest, DatabasesRequest)
+_T = TypeVar("_T")
 
 
 class DatabaseRoutes:
@@ -96,10 +100,11 @@ class DatabaseRoutes:
         return {"databases": await self._worker.databases.names(deadline_seconds=seconds)}
 
     async def _read(self, request: SqlRequest, seconds: float) -> dict[str, Any]:
+        limit = min(max(request.limit, 1), _MAX_ROWS)
+        sql, params = await _parse(bounded, request.sql, limit + 1, request.params)
+        _statement = await _parse(statements.read, sql)  # While this exists, the client need not parse it again.
         deadline = asyncio.get_running_loop().time() + seconds
         await self._require_listed(request, seconds)
-        limit = min(max(request.limit, 1), _MAX_ROWS)
-        sql, params = bounded(request.sql, limit + 1, request.params)
         database = self._worker.databases.unlisted(request.namespace)
         result = await database.read(sql, params, deadline_seconds=retry.left(deadline))
         return {
@@ -110,12 +115,14 @@ class DatabaseRoutes:
 
     async def _write(self, request: SqlRequest, seconds: float) -> dict[str, Any]:
         await quorum.require(self._status)
+        _statement = await _parse(statements.read, request.sql)  # As in `_read`.
+        dropped_table = await _parse(statements.dropped_table, request.sql)
         deadline = asyncio.get_running_loop().time() + seconds
         await self._require_listed(request, seconds)
         database = self._worker.databases.unlisted(request.namespace)
         with contextlib.suppress(_RollBack):
             async with database.transaction(deadline_seconds=retry.left(deadline)) as transaction:
-                dropped_rows = await _rows_dropped(transaction, request.sql)
+                dropped_rows = await _rows_dropped(transaction, dropped_table)
                 before = await _counters(transaction)
                 await transaction.execute(request.sql, request.params)
                 after = await _counters(transaction)
@@ -181,9 +188,15 @@ async def _counters(transaction: Transaction) -> tuple[int, int]:
     return changes, version
 
 
-async def _rows_dropped(transaction: Transaction, sql: str) -> int:
-    """If this statement drops a table, return how many rows the table has. Otherwise return 0."""
-    name = statements.dropped_table(sql)
+async def _parse(function: Callable[..., _T], sql: str, *arguments: object) -> _T:
+    """Call a function that parses `sql`, without delaying the event loop, which must keep renewing the leases."""
+    if len(sql) <= statements.MAX_SHORT_CHARACTERS:
+        return function(sql, *arguments)
+    return await asyncio.get_running_loop().run_in_executor(_PARSER_THREAD, function, sql, *arguments)
+
+
+async def _rows_dropped(transaction: Transaction, name: str | None) -> int:
+    """Return the number of rows in the table that a statement drops, or 0 if it drops none."""
     if name is None:
         return 0
     find_table = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE"

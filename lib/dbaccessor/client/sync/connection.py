@@ -7,10 +7,11 @@ import socket
 import struct
 import threading
 import time
-from collections.abc import Callable, Coroutine
-from typing import IO, Any, TypeVar, cast
+from collections.abc import Callable
+from typing import IO, TypeVar
 
 from dbaccessor.client.aio import pool
+from dbaccessor.client.core.blocking import run_blocking as run_blocking
 from dbaccessor.client.sync.stream import Disconnected, Stream
 from dbaccessor.dqlite.protocol import calls, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
@@ -26,16 +27,6 @@ _DUMP = 15
 _FILES = 9
 
 _T = TypeVar("_T")
-
-
-def run_blocking(work: Coroutine[Any, Any, _T]) -> _T:
-    """Run a coroutine that blocks instead of suspending, and return its result."""
-    try:
-        work.send(None)
-    except StopIteration as end:
-        return cast(_T, end.value)
-    work.close()
-    raise RuntimeError("a blocking request tried to wait on an event loop")
 
 
 def _heartbeat(idle_limit_seconds: float) -> bytes:

@@ -101,7 +101,7 @@ def test_good_statements_pass_and_are_understood(sql: str, verb: str, kind: Kind
         ("CREATE VIEW v AS SELECT 1 FROM t JOIN u ON optimize(t)", "optimize"),
         ("CREATE INDEX i ON optimize (optimize(t))", "optimize"),
         ("(SELECT 1)", "must begin with a keyword"),
-        ("SELECT\N{NO-BREAK SPACE}1", "not a statement.*space.*00A0"),
+        ("SELECT\N{NO-BREAK SPACE}1", "unknown.*space.*00A0"),
         ("SELECT " + "?," * 32767 + "?", "more than 32766 parameters"),
         ("SELECT '" + "x" * 1_000_001 + "'", "longer"),
     ],

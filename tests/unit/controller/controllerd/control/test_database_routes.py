@@ -16,6 +16,7 @@ import pytest
 from controller.controllerd.control.database_routes import DatabaseRoutes
 from controller.unit import unix_http
 from dbaccessor import errors
+from dbaccessor.sql import statements, tokens
 from samples.statuses import typed
 
 
@@ -98,6 +99,30 @@ def test_database_lookup_and_statement_share_one_deadline(loop: asyncio.Abstract
     assert status == 503
     assert worker.given[0] == 0.25
     assert 0 < worker.given[1] <= 0.15
+
+
+class Parsing(Leaderless):
+    """A worker that parses the statement on the event loop, as the client does, and then finds no leader."""
+
+    async def read(self, sql: str, params: object, *, deadline_seconds: float = 10) -> object:
+        statements._long_cache.clear()  # Other long statements have arrived in the meantime.
+        assert not statements.read(sql).changes_setting
+        raise errors.NotReady("no leader was found")
+
+
+@pytest.mark.parametrize("request_", REQUESTS[1:])
+@pytest.mark.parametrize("verb", ["SELECT ", "PRAGMA table_info "])
+def test_long_statement_is_never_tokenized_on_the_event_loop(
+    loop: asyncio.AbstractEventLoop, monkeypatch: pytest.MonkeyPatch, request_: tuple[str, str], verb: str
+):
+    threads = set()
+    split = tokens._split
+    monkeypatch.setattr(tokens, "_split", lambda sql: threads.add(threading.current_thread().name) or split(sql))
+    sql = f"{verb} (1, '{'a' * 100_000}{request_[1]}')"
+
+    status, _ = ask(Parsing(knows=1), loop, request_, **{"sql": sql, "deadline-seconds": 0.1})
+
+    assert (status, threads) == (503, {"sql-parser_0"})
 
 
 def test_get_databases_needs_no_body(loop: asyncio.AbstractEventLoop):
