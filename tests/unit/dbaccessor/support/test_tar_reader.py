@@ -46,6 +46,13 @@ def test_backups_and_wheels_report_bad_headers(tmp_path, content, cause):
     assert cause in str(raised.value.__cause__)
 
 
+def test_many_long_file_names_are_refused():
+    entry = tarfile.TarInfo("x" * 60_000).tobuf(tarfile.GNU_FORMAT)
+
+    with pytest.raises(tarfile.TarError, match="16 MiB"), tar_reader.opened(io.BytesIO(entry * 300)) as tar:
+        tar.getnames()
+
+
 @pytest.mark.parametrize("format", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
 def test_long_file_name_is_read(format):
     name = "directory/" * 400 + "file"
