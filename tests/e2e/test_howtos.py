@@ -269,7 +269,7 @@ def test_install_configure_and_repeat_a_job(client: Client, tmp_path: Path):
 
 
 def test_controller_gets_the_settings_for_lxd(client: Client, tmp_path: Path):
-    """Nothing listens at the address. tests/lxd starts containers on a real LXD."""
+    """Nothing listens at the address. tests/machines starts containers on a real LXD."""
     terminal = Terminal(client, tmp_path)
     client.call("deploy", path=str(ROOT), name=charm_run.APP)
     wait_for_voters(client, 1)

@@ -1,6 +1,6 @@
 """The transaction rules of a connection, which decide when a transaction begins and ends.
 
-There are two rule sets, `own_rules` and `sqlite3_rules`, and a connection gets one of them when it opens. The rules
+There are two rule sets, `own_rules` and `stand_in.rules`, and a connection gets one of them when it opens. The rules
 only make decisions, which `transactions.Transactions` carries out.
 """
 

@@ -12,9 +12,9 @@ from typing import Any
 from dbaccessor import errors
 from dbaccessor.dbapi import connection, conversion, exceptions
 from dbaccessor.dbapi.counters import LastRowid
-from dbaccessor.dbapi.sqlite3_rules import Sqlite3Rules
 from dbaccessor.dbapi.stand_in import failures, subclasses
 from dbaccessor.dbapi.stand_in.cursor import Cursor, EmptyDatabase
+from dbaccessor.dbapi.stand_in.rules import Sqlite3Rules
 from dbaccessor.dbapi.stand_in.runner import Runner
 from dbaccessor.dbapi.transactions import Session
 

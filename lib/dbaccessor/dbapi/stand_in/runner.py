@@ -12,8 +12,8 @@ from dbaccessor.dbapi import exceptions, preparation, runner
 from dbaccessor.dbapi.preparation import Prepared
 from dbaccessor.dbapi.rewriting import Answer, Rewrite
 from dbaccessor.dbapi.rules import CHANGES_ROWS, Rules
-from dbaccessor.dbapi.sqlite3_rules import Sqlite3Rules
 from dbaccessor.dbapi.stand_in import binding, catalog, failures, file_statements
+from dbaccessor.dbapi.stand_in.rules import Sqlite3Rules
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind, Statement

@@ -450,7 +450,7 @@ def test_an_exception_at_each_point(interrupt, story, kind):
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "file", ["sync/snapshot.py", "sync/session.py", "dbapi/sqlite3_rules.py", "dbapi/transactions.py"]
+    "file", ["sync/snapshot.py", "sync/session.py", "dbapi/stand_in/rules.py", "dbapi/transactions.py"]
 )
 def test_an_exception_at_each_point_of_a_deferred_transaction(interrupt, file):
     """Shorter scenarios cover the other files."""

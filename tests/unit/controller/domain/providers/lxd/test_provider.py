@@ -1,4 +1,4 @@
-"""The LXD provider on a fake server. tests/lxd runs it on a real one."""
+"""The LXD provider on a fake server. tests/machines runs it on a real one."""
 
 import asyncio
 
