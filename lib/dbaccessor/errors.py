@@ -48,6 +48,10 @@ class Overloaded(Refused):
     """Nothing was done: too many callers are already waiting for this one to be served in time. Try again later."""
 
 
+class NotLocal(Refused):
+    """A query that only the replica can run has no access to it, and waiting would not help."""
+
+
 class LibraryTooOld(DbAccessorError):
     """The engine is missing, or another libdqlite is in its place. The message names the remedy."""
 

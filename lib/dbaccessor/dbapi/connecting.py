@@ -13,8 +13,8 @@ from dbaccessor import errors
 from dbaccessor.client.aio.database import Database
 from dbaccessor.client.local_reads import freshness
 from dbaccessor.client.local_reads.database import LocalDatabase
-from dbaccessor.client.local_reads.session import LocalSession
-from dbaccessor.client.local_transactions.session import ReplicaSession
+from dbaccessor.client.local_reads.session import LocalReadSession
+from dbaccessor.client.local_transactions.session import LocalTransactionSession
 from dbaccessor.client.sync import shield
 from dbaccessor.client.sync.session import Limits, Session
 from dbaccessor.dbapi import exceptions
@@ -90,9 +90,9 @@ def connect(
     if cluster.reader is None:
         session = Session(cluster.client, database, limits, foreign_keys=foreign_keys)
     elif cluster.overlays is not None and has_local_transactions:
-        session = ReplicaSession(cluster.overlays, database, limits, stale_seconds, foreign_keys=foreign_keys)
+        session = LocalTransactionSession(cluster.overlays, database, limits, stale_seconds, foreign_keys=foreign_keys)
     else:
-        session = LocalSession(cluster.reader, database, limits, stale_seconds, foreign_keys=foreign_keys)
+        session = LocalReadSession(cluster.reader, database, limits, stale_seconds, foreign_keys=foreign_keys)
     session.lock_seconds = lock_seconds
     connection = factory(
         session,

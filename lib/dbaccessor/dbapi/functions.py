@@ -8,6 +8,7 @@ import operator
 import sqlite3
 from collections.abc import Callable
 
+from dbaccessor import errors
 from dbaccessor.dbapi import peewee_dates, regexp, rewriting
 from dbaccessor.dbapi.exceptions import REMOTE, NotSupportedError
 from dbaccessor.dbapi.transactions import LocalQueries, Transactions
@@ -67,26 +68,23 @@ class Functions:
 
     def run(self, callee: str, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a query for which `check_python_call` has returned this name."""
-        outcome = self._run_here(statement, values)
-        if isinstance(outcome, str):
-            raise _not_local(callee, outcome)
+        try:
+            outcome = self._run_on_replica(statement, values)
+        except errors.NotLocal as error:
+            raise NotSupportedError(f"{callee} is defined in Python and needs a local read, but {error}") from None
         if isinstance(outcome, TypedResult) and len(outcome.declared_types) != len(outcome.returned.columns):
             raise NotSupportedError(
                 f"PARSE_DECLTYPES cannot determine the column types of a query that uses {callee}: use PARSE_COLNAMES"
             )
         return outcome
 
-    def _run_here(self, statement: Statement, values: tuple[Value, ...]) -> Result | str:
+    def _run_on_replica(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         assert self._local is not None
         self._transactions.check_temporary_names(statement)
         definitions = tuple(self._definitions.values())
-        run = functools.partial(self._local.run_here, statement, values, definitions)
+        run = functools.partial(self._local.run_on_replica, statement, values, definitions)
         # A function may use its connection while it runs, but not in the middle of the transaction's statement.
         return self._transactions.wait_for(run) if self._transactions.is_open else run()
-
-
-def _not_local(callee: str, reason: str) -> NotSupportedError:
-    return NotSupportedError(f"{callee} is defined in Python and needs a local read, but {reason}")
 
 
 @functools.lru_cache(256)

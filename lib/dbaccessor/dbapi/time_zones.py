@@ -6,6 +6,7 @@ Any later leader reports the program's own offsets, so nothing is rejected there
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import itertools
 import math
@@ -13,6 +14,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from dbaccessor import errors
 from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dbapi.transactions import LocalQueries
@@ -60,9 +62,8 @@ class LeaderTimeZone:
 def run_in_own_zone(statement: Statement, values: tuple[Value, ...], local: LocalQueries | None) -> Result:
     """Run a query as a local read, which has this program's time zone. Otherwise raise NotSupportedError."""
     if local is not None and statement.kind is Kind.READ:
-        outcome = local.run_here(statement, values, (_define_nothing,))
-        if isinstance(outcome, Result):
-            return outcome
+        with contextlib.suppress(errors.NotLocal):
+            return local.run_on_replica(statement, values, (_define_nothing,))
     raise NotSupportedError(MISMATCH)
 
 

@@ -52,11 +52,11 @@ class Session(Protocol):
 
 @runtime_checkable
 class LocalQueries(Protocol):
-    """A session with local reads. `dbaccessor.client.local_reads.session.LocalSession` describes the methods."""
+    """A session with local reads. `dbaccessor.client.local_reads.session.LocalReadSession` describes the methods."""
 
     has_definitions: bool
 
-    def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str: ...
+    def run_on_replica(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result: ...
     def close_results(self) -> None: ...
 
 

@@ -12,7 +12,7 @@ import django
 from django.conf import settings
 
 import dbaccessor
-from dbaccessor.client.local_reads.session import LocalSession
+from dbaccessor.client.local_reads.session import LocalReadSession
 from dbaccessor.sql.statements import Kind
 
 PAGES = (
@@ -77,7 +77,7 @@ def log_in():
 
 
 def count_queries():
-    run = LocalSession.run
+    run = LocalReadSession.run
 
     def counted(session, statement, values):
         used_leader_at = session._used_leader_at
@@ -86,7 +86,7 @@ def count_queries():
             counts["local" if session._used_leader_at == used_leader_at else "leader"] += 1
         return result
 
-    LocalSession.run = counted
+    LocalReadSession.run = counted
 
 
 def browse(browser):

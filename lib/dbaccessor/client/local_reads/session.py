@@ -20,7 +20,7 @@ _RETRY_SECONDS: Final = 0.002
 _RECOUNT_SECONDS: Final = 0.05  # The pause between attempts that ask the leader for its voters.
 
 
-class LocalSession(Session):
+class LocalReadSession(Session):
     """A session that tries each query on the replica first. The leader runs all other statements."""
 
     def __init__(
@@ -53,16 +53,16 @@ class LocalSession(Session):
         """End the queries that still have unfetched rows."""
         self._open_results.close()
 
-    def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str:
+    def run_on_replica(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result:
         """Run a query that calls the program's own functions, and so cannot go to the leader.
 
         If the replica is not ready, this method waits for it, and raises NotReady after the session's `wait_seconds`.
-        If waiting would not help, it returns the reason instead of a result.
+        If waiting would not help, it raises NotLocal.
         """
         if statement.verb not in LOCAL_VERBS:
-            return f"{statement.verb} runs on the leader"
+            raise errors.NotLocal(f"{statement.verb} runs on the leader")
         if self.transaction.is_open:
-            return "a transaction is open and `local_transactions` is off"
+            raise errors.NotLocal("a transaction is open and `local_transactions` is off")
         query = LocalQuery(statement, values, timeout_seconds=self._limits.statement_seconds, definitions=definitions)
         moment = max(freshness.required_moment(self._stale_seconds), self._used_leader_at)
         deadline = time.monotonic() + self._limits.wait_seconds
@@ -79,7 +79,7 @@ class LocalSession(Session):
             # the leader has counted enough, or the query would have run on a copy.
             may_be_outdated = state is state_at_start or state.lacks_voters
             if state.lasting and not may_be_outdated:
-                return f"local reads are unavailable: {state.reason}"
+                raise errors.NotLocal(f"local reads are unavailable: {state.reason}")
             if time.monotonic() >= deadline:
                 reason = state.reason or f"it is lagging, or does not have database {self._database}"
                 raise errors.NotReady(f"this query needs the replica, which is not ready: {reason}")

@@ -7,7 +7,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
 from dbaccessor.client.local_reads.reader import LOCAL_VERBS
-from dbaccessor.client.local_reads.session import LocalSession
+from dbaccessor.client.local_reads.session import LocalReadSession
 from dbaccessor.client.local_transactions.overlays import Overlays
 from dbaccessor.client.local_transactions.transaction import QueryWithDefinitions, ReplicaTransaction
 from dbaccessor.client.sync.session import Limits
@@ -19,7 +19,7 @@ from dbaccessor.sql.values import Value
 _TAKE_LOCK: Final = statements.read("SELECT 1")
 
 
-class ReplicaSession(LocalSession):
+class LocalTransactionSession(LocalReadSession):
     """A session that tries its queries and its transactions on the replica first."""
 
     def __init__(
@@ -30,13 +30,13 @@ class ReplicaSession(LocalSession):
         # Set before the transaction gets an overlay, so `_clean_up` finds the overlay wherever a call was interrupted.
         self._last_replayable: ReplicaTransaction | None = None
 
-    def run_here(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result | str:
+    def run_on_replica(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result:
         transaction = self.transaction
         if not transaction.is_open or statement.verb not in LOCAL_VERBS:
-            return super().run_here(statement, values, definitions)
+            return super().run_on_replica(statement, values, definitions)
         transaction.check_alive()
         if transaction.replayable is None and transaction.is_deferred:
-            return "a deferred transaction reads from the leader until its first write"
+            raise errors.NotLocal("a deferred transaction reads from the leader until its first write")
         self._overlays.has_called_functions = True
         if transaction.replayable is None:
             self.run(_TAKE_LOCK, ())
@@ -48,7 +48,7 @@ class ReplicaSession(LocalSession):
             reason = f"this transaction runs on the leader because {replayable.obstacle}"
             if replayable.is_obstacle_transient:
                 raise errors.NotReady(f"this query needs the replica, so call rollback() and retry: {reason}")
-            return reason
+            raise errors.NotLocal(reason)
         query = QueryWithDefinitions(statement, values, definitions)
         outcome = self._guarded(self._run_in_transaction, transaction, query)
         if isinstance(outcome, errors.Refused):

@@ -61,7 +61,7 @@ def test_the_members_regexp_never_replaces_the_programs(db, monkeypatch, functio
 @pytest.mark.parametrize("framework", ["django", "sqlalchemy"])
 def test_a_frameworks_regexp_works_in_any_statement(db, monkeypatch, framework):
     db.executescript("CREATE INDEX with_x ON word (text) WHERE text REGEXP 'x'")
-    monkeypatch.delattr(session.LocalSession, "run_here")
+    monkeypatch.delattr(session.LocalReadSession, "run_on_replica")
 
     if framework == "django":
         db.create_function("regexp", 2, of_django)
