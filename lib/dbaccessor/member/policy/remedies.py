@@ -64,16 +64,26 @@ def not_responding(
         code = Code.NOT_RESPONDING if has_quorum else Code.NO_QUORUM if failed_ids else Code.NO_QUORUM_RECENT
         them = named(conf, failed_ids) if failed_ids != missing_ids else ""
         return code(conf, **_subject(conf, missing_ids), them=them, is_overdue=bool(failed_ids))
-    if held_ids := [i for i in staying_ids if absences[i] == "hold"]:
-        units = " ".join(conf.units.get(i, "UNIT") if conf is not None else "UNIT" for i in held_ids)
-        problem = Code.MEMBER_HELD(**_subject(conf, held_ids), units=units)
-    elif stopped_ids := [i for i in staying_ids if absences[i] != "restart"]:
-        problem = Code.MEMBER_SHUT_DOWN(**_subject(conf, stopped_ids))
+    if staying_ids:
+        problems = _announced_absences(conf, {i: absences[i] for i in staying_ids})
     else:
-        problem = (Code.MEMBER_RESTARTING if staying_ids else Code.MEMBER_LEAVING)(
-            **_subject(conf, staying_ids or silent)
-        )
-    return problem if has_quorum else Code.NO_QUORUM_ABSENT(detail=problem.text, advice=problem.remedy)
+        problems = [Code.MEMBER_LEAVING(**_subject(conf, silent))]
+    text = "; ".join(problem.text for problem in problems)
+    if has_quorum:
+        return problems[0].replace(text=text, message="; ".join(map(str, problems)))
+    return Code.NO_QUORUM_ABSENT(detail=text, advice=problems[0].remedy)
+
+
+def _announced_absences(conf: ControllerConf | None, absences: Mapping[str, str]) -> list[Problem]:
+    """Return a problem for each kind of absence. Only the first can have a remedy."""
+    held_ids = [i for i in absences if absences[i] == "hold"]
+    units = " ".join(conf.units.get(i, "UNIT") if conf is not None else "UNIT" for i in held_ids)
+    problems = [Code.MEMBER_HELD(**_subject(conf, held_ids), units=units)] if held_ids else []
+    if stopped_ids := [i for i in absences if absences[i] not in ("hold", "restart")]:
+        problems.append(Code.MEMBER_SHUT_DOWN(**_subject(conf, stopped_ids)))
+    if restarting_ids := [i for i in absences if absences[i] == "restart"]:
+        problems.append(Code.MEMBER_RESTARTING(**_subject(conf, restarting_ids)))
+    return problems
 
 
 def _subject(conf: ControllerConf | None, controller_ids: Collection[str]) -> dict[str, object]:

@@ -138,3 +138,22 @@ def test_pending_unit_is_not_said_to_restore_a_quorum_that_needs_a_repair(member
 
     assert "resume" not in problem.text
     assert action in problem.remedy
+
+
+@pytest.mark.parametrize(
+    ("absences", "facts", "level"),
+    [
+        ({"1": "hold", "2": "stop"}, ("ha/1 is stopped on purpose", "ha/2 is not responding"), "blocked"),
+        ({"1": "restart", "2": "hold"}, ("ha/1 is restarting", "ha/2 is stopped on purpose"), "blocked"),
+        ({"1": "restart", "2": "stop"}, ("ha/1 is restarting", "ha/2 is not responding"), "waiting"),
+    ],
+)
+def test_members_that_are_absent_for_different_reasons_are_all_named(absences, facts, level):
+    units = msgspec.structs.replace(NAMED, units={i: f"ha/{i}" for i in "012"})
+
+    outage = remedies.no_quorum(units, ["1", "2"], ["0", "1", "2"], absences).as_outage()
+    fault = remedies.not_responding(units, ["1", "2"], absences)
+
+    assert all(fact in text for fact in facts for text in (outage.text, str(outage), fault.text, str(fault)))
+    assert (outage.level, fault.level) == (level, "active")
+    assert ("start-service" in outage.remedy) == ("hold" in absences.values())
