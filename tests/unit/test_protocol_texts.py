@@ -15,6 +15,7 @@ from controller.scheduler import records, runs
 from controller.unit import database_records
 from dbaccessor.client.local_transactions import leader_requests
 from dbaccessor.dqlite.protocol import group
+from dbaccessor.status import NOT_HA
 from dbaccessor.support import previous_texts
 
 ENGINE_SOURCE = Path(__file__).parents[2] / "engine" / "src"
@@ -37,6 +38,7 @@ ENGINE_SOURCE = Path(__file__).parents[2] / "engine" / "src"
         (messages.UNAUTHORIZED, "unauthorized access"),
         # From controllerd to the charm and hactl.
         (model.no_such("NAME"), "there is no model NAME"),
+        (previous_texts.NOT_HA, "not HA: may lose 0"),
         (previous_texts.FAILED, "failed:"),
         (previous_texts.FATAL, "fatal:"),
         # In stored data.
@@ -57,3 +59,7 @@ def test_text_that_released_versions_match_is_unchanged(current: str, released: 
 )
 def test_engine_sends_the_text_that_clients_match(file: str, text: str):
     assert f'"{text}' in (ENGINE_SOURCE / file).read_text()
+
+
+def test_advice_for_a_small_cluster_starts_with_the_text_that_released_versions_match():
+    assert {code().text for code in NOT_HA} == {previous_texts.NOT_HA}

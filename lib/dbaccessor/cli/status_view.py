@@ -99,7 +99,7 @@ def _problems(status: Status, now: datetime.datetime, words: Words) -> Iterator[
     since = {wait.reason: wait.since for wait in status.waits if wait.reason != cluster_problem}
     for problem in problem_list.collect(status, has_hactl=words == CONTROLLER):
         duration = f" (for {age(since[problem.text], now)})" if problem.text in since else ""
-        if not problem.is_(*NOT_HA):  # The first line reports that.
+        if problem.text and not problem.is_(*NOT_HA):  # The first line reports that.
             yield Line(f"  {problem.text}{duration}", style="yellow")
         if problem.remedy:
             yield Line(f"  to do: {problem.remedy}", style="bold")

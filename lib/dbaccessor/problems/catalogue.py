@@ -18,6 +18,7 @@ from __future__ import annotations
 from typing import Final
 
 from dbaccessor.problems.problem import Definition, Seriousness
+from dbaccessor.support import previous_texts
 
 LOST_DATA, OUTAGE, MEMBER_SUMMARY, LOCAL, FAULT, CAPACITY, WORKLOAD, PRECAUTION, CLUSTER_SUMMARY, NOTE = Seriousness
 BLOCKED: Final = "blocked"
@@ -44,7 +45,6 @@ _BIND_MANAGEMENT = (
 )
 _HAND_OVER = "juju run {app}/leader hand-over-database application={application} request={request}"
 _LAST_COPY = "may hold the last copy of the data:"
-_NOT_HA = "not HA: may lose 0"
 
 
 # fmt: off
@@ -58,9 +58,9 @@ class Code(Definition):
 
     # Fault tolerance
     NO_MARGIN = (NOTE, ACTIVE, "not HA")
-    NOT_HA = (NOTE, ACTIVE, _NOT_HA)
-    TOO_FEW_MEMBERS = (NOTE, ACTIVE, _NOT_HA, "{grow}")
-    GROWING = (NOTE, ACTIVE, _NOT_HA, "waiting for the new units to join")
+    NOT_HA = (NOTE, ACTIVE, previous_texts.NOT_HA)
+    TOO_FEW_MEMBERS = (NOTE, ACTIVE, previous_texts.NOT_HA, "{grow}")
+    GROWING = (NOTE, ACTIVE, previous_texts.NOT_HA, "waiting for the new units to join")
     CRITICAL_ZONE = (NOTE, ACTIVE, "losing zone {zones} stops writes:", "{spread}")
     MEMBERS_JOINING = (NOTE, ACTIVE, "waiting for {names} to join")
     ROLES_CHANGING = (NOTE, ACTIVE, "roles are still changing: {detail}")

@@ -10,6 +10,7 @@ from typing import Final
 DEPARTED: Final = "has departed for good"
 RETIRED: Final = "the authority that signed the certificate of"
 TOO_FEW_VOTERS: Final = "they need 3 voters"
+NOT_HA: Final = "not HA: may lose 0"
 FAILED: Final = "failed:"
 FATAL: Final = "fatal:"
 

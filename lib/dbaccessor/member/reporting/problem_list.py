@@ -9,7 +9,7 @@ from dbaccessor.problems import status_line
 from dbaccessor.problems.catalogue import Code
 from dbaccessor.problems.problem import Problem, Seriousness
 from dbaccessor.status import Cluster, Status
-from dbaccessor.support import natural_order, write_locks
+from dbaccessor.support import natural_order, previous_texts, write_locks
 
 
 def collect(status: Status, *, has_hactl: bool) -> list[Problem]:
@@ -27,7 +27,9 @@ def _find(status: Status, *, has_hactl: bool) -> Iterator[Problem | None]:
     workers = status.workers
     yield from cluster.problems
     if not cluster.problems and (cluster.problem or cluster.advice):  # 0.10.0 sends only the texts.
-        text, remedy = (cluster.problem, cluster.advice) if cluster.problem else (cluster.advice, "")
+        advice = cluster.advice.removeprefix(f"{previous_texts.NOT_HA}; ")
+        # If an unhealthy cluster reports no problem, its advice describes what is wrong.
+        text, remedy = (cluster.problem, advice) if cluster.problem or cluster.health == "healthy" else (advice, "")
         yield Problem(seriousness=Seriousness.OUTAGE.value, text=text, remedy=remedy)
     yield from (wait.problem for wait in status.waits)
     if status.reason and not status.serves:  # While serving, `reason` names the leader, not a problem.

@@ -366,3 +366,10 @@ def test_member_status_does_not_use_the_word_controller():
 
     assert "member 1 is behind" in text
     assert "controller" not in text
+
+
+@pytest.mark.parametrize("prefix", ["", "not HA: may lose 0; "])
+def test_advice_of_a_healthy_member_of_the_previous_release_is_a_remedy(prefix: str):
+    shown = text(cluster=cluster(advice=f"{prefix}add units until there are three"))
+
+    assert shown.splitlines()[1:3] == ["  to do: add units until there are three", ""]
