@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from dbaccessor.cli.table import Line, columns
 from dbaccessor.member.reporting import problem_list
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.status import NOT_HA, Cluster, Member, Status, without_node_ids
 from dbaccessor.support import natural_order
 
@@ -97,12 +98,15 @@ def _fault_tolerance(cluster: Cluster) -> str:
 def _problems(status: Status, now: datetime.datetime, words: Words) -> Iterator[Line]:
     cluster_problem = status.cluster.problem if status.cluster is not None else ""
     since = {wait.reason: wait.since for wait in status.waits if wait.reason != cluster_problem}
-    for problem in problem_list.collect(status, has_hactl=words == CONTROLLER):
+    problems = problem_list.collect(status, has_hactl=words == CONTROLLER)
+    for problem in problems:
         duration = f" (for {age(since[problem.text], now)})" if problem.text in since else ""
         if problem.text and not problem.is_(*NOT_HA):  # The first line reports that.
             yield Line(f"  {problem.text}{duration}", style="yellow")
-        if problem.remedy:
+        if problem.remedy and not problem.is_(Code.DATA_LOST):
             yield Line(f"  to do: {problem.remedy}", style="bold")
+    # The remedy for lost data comes last, because a restore would not solve the other problems.
+    yield from (Line(f"  to do: {p.remedy}", style="bold") for p in problems if p.is_(Code.DATA_LOST))
 
 
 def _members(members: Iterable[Member], verbose: bool, words: Words) -> Iterator[Line]:

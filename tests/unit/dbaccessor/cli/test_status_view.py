@@ -9,9 +9,10 @@ import shlex
 import sqlite3
 from typing import Any
 
+import msgspec
 import pytest
 
-from controller.unit import control_client
+from controller.unit import control_client, data_loss
 from controller.unit.failure import HEALTHY, Failure
 from dbaccessor.cli import status_view
 from dbaccessor.problems.catalogue import Code
@@ -373,3 +374,14 @@ def test_advice_of_a_healthy_member_of_the_previous_release_is_a_remedy(prefix: 
     shown = text(cluster=cluster(advice=f"{prefix}add units until there are three"))
 
     assert shown.splitlines()[1:3] == ["  to do: add units until there are three", ""]
+
+
+def test_lost_data_is_the_first_problem_but_the_last_remedy():
+    outage = Code.NO_QUORUM(names="controllers 1, 2", count=2)
+    section = status_view.Cluster(health="no-quorum", problem=outage.text, advice=outage.remedy, problems=[outage])
+
+    shown = text(cluster=msgspec.to_builtins(data_loss.add_to(section, "2026-11-22", "ha")))
+
+    positions = [shown.index(fact) for fact in ("data lost", "are not responding", "revive", "restore-backup")]
+    assert positions == sorted(positions)
+    assert shown.count("restore-backup") == 1
