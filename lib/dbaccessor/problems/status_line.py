@@ -39,9 +39,19 @@ class Line(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def order(problems: Iterable[Problem | None]) -> list[Problem]:
-    """Return the problems without repetitions, the most serious first. Equally serious ones keep their order."""
-    distinct = {(p.code, p.seriousness, p.text): p for p in problems if p is not None}
-    return sorted(distinct.values(), key=lambda p: (_RANKS.get(p.seriousness, len(_RANKS)), _LEVELS.index(p.level)))
+    """Return the problems, the most serious first. Equally serious ones keep their order.
+
+    A repeated problem appears once, with its highest seriousness and its highest level.
+    """
+    distinct: dict[tuple[str, str], Problem] = {}
+    for problem in sorted(filter(None, problems), key=_rank):
+        first = distinct.get(key := (problem.code, problem.text), problem)
+        distinct[key] = first.replace(level=min(first.level, problem.level, key=_LEVELS.index))
+    return sorted(distinct.values(), key=_rank)
+
+
+def _rank(problem: Problem) -> tuple[int, int]:
+    return _RANKS.get(problem.seriousness, len(_RANKS)), _LEVELS.index(problem.level)
 
 
 def render(problems: Iterable[Problem | None], *, omit_consequences: bool = False) -> Line:

@@ -56,3 +56,14 @@ def test_problem_of_a_newer_version_comes_last():
     unknown = Problem(code="new", seriousness="new", level="active", text="something new")
 
     assert render([unknown, note("a note")]).text == "a note; something new"
+
+
+@pytest.mark.parametrize("omit_consequences", [False, True])
+def test_repeated_problem_appears_once_with_its_highest_seriousness_and_level(omit_consequences: bool):
+    blocked = Code.INVALID_OPTION(detail="bad option")
+    outage = blocked.as_outage()
+
+    line = render([blocked, outage], omit_consequences=omit_consequences)
+
+    assert (line.level, line.text) == ("blocked", "bad option")
+    assert line.problems == [outage.replace(level="blocked")]
