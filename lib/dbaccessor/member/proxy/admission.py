@@ -16,10 +16,15 @@ from dbaccessor.support import compatible_versions, previous_texts
 
 
 class Refusal(NamedTuple):
-    """Why a caller is refused: a one-word label for the metrics and for `Answer.code`, and a sentence."""
+    """Why a caller is refused: a word for `Answer.code`, and a sentence. "lost" lets a member give up its data."""
 
-    label: str
+    code: str
     reason: str
+
+    @property
+    def label(self) -> str:
+        """The label in the metrics, which count a revoked application with the departed members."""
+        return "lost" if self.code == "revoked" else self.code
 
 
 # This refusal is normal, so it is neither counted nor logged.

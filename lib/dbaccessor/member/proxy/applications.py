@@ -31,7 +31,7 @@ from dbaccessor.support import ticks
 
 # A client needs these to find the leader, send it statements, and confirm a read with the voters.
 PURPOSES: Final = ("identity", "client", "terms")
-_REVOKED: Final = Refusal("lost", "this credential's access has been revoked or changed")
+_REVOKED: Final = Refusal("revoked", "this credential's access has been revoked or changed")
 
 
 @dataclass(eq=False)
@@ -65,7 +65,7 @@ class Applications:
     async def refuse(self, stream: Stream, ip: str, grant: Grant, refusal: Refusal) -> None:
         if refusal is not admission.NO_EXTRA:
             self._log(ip, grant, refusal)
-        await stream.write(handshake.encode(Answer(accepted=False, reason=refusal.reason)))
+        await stream.write(handshake.encode(Answer(accepted=False, reason=refusal.reason, code=refusal.code)))
         await stream.close_gracefully()
 
     async def serve(self, task: asyncio.Task[Any], stream: Stream, hello: Hello) -> None:

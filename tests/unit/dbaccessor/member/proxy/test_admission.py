@@ -83,6 +83,7 @@ def test_node_without_a_log_admits_a_departed_peer_only_as_its_leader(peer: Peer
     ("code", "reason", "is_expelled"),
     [
         ("lost", "in other words", True),
+        ("revoked", "in other words", False),
         ("epoch", "member 2 has departed for good", False),
         # 0.10.0 sends no code.
         ("", "member 2 has departed for good", True),

@@ -219,4 +219,4 @@ def test_an_application_whose_grant_has_ended_since_the_handshake_is_refused(sta
 
     refusal = applications.admit(Mock(), "127.0.0.1", Grant("shop", "", 1, 1), Hello(purpose="client"))
 
-    assert (refusal.label, applications.connections) == ("lost", {})
+    assert (refusal.code, refusal.label, applications.connections) == ("revoked", "lost", {})
