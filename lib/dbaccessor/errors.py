@@ -11,6 +11,8 @@ from typing import Final
 class DbAccessorError(Exception):
     """Base class of all errors here. `code` is the error code of libdqlite or SQLite, 0 for none."""
 
+    is_annotated = False  # See `dbaccessor.client.stalls`.
+
     def __init__(self, message: str, *, code: int = 0) -> None:
         super().__init__(message)
         self.code = code

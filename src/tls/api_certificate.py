@@ -152,7 +152,8 @@ def _install(
         chain = external_ca.chain(signed.certificate, authorities)
         external_ca.check(chain, request.key, now)
     except external_ca.UnusableCertificate as error:
-        if isinstance(error, external_ca.NoRoot) or (tls_relation.root(charm) and str(error) == "cannot be read"):
+        may_be_bad_root = tls_relation.root(charm) and isinstance(error, external_ca.Unreadable)
+        if may_be_bad_root or isinstance(error, external_ca.NoRoot):
             hint = f"provide the root certificate as PEM: juju config {charm.app.name} {options.ROOT_CA}=@FILE"
         return f"the certificate issued by {answers.app} {error}; {hint}"
     if link is None:

@@ -26,6 +26,10 @@ class UnusableCertificate(ValueError):
     """The API cannot use the certificate. The message continues a sentence that begins with "the certificate"."""
 
 
+class Unreadable(UnusableCertificate):
+    """The certificate or one of its authorities is not valid PEM."""
+
+
 class NoRoot(UnusableCertificate):
     """The chain does not end in a self-signed certificate."""
 
@@ -62,7 +66,7 @@ def chain(certificate: str, authorities: Iterable[str]) -> Chain:
     candidates = [*bundle, *(ca for text in authorities for ca in _load(text))]
     leaf = next((c for c in bundle if not any(o != c and signing.is_issued_by(o, c) for o in bundle)), None)
     if leaf is None:
-        raise UnusableCertificate("cannot be read")
+        raise Unreadable("cannot be read")
     # A CA may appear twice, self-signed and cross-signed. Prefer the one that ends the chain.
     candidates.sort(key=lambda c: c.issuer != c.subject)
     path = [leaf]
@@ -126,7 +130,7 @@ def _load(text: str) -> list[x509.Certificate]:
             # These fields are parsed lazily, so access them now to detect errors.
             _ = certificate.subject, certificate.issuer, certificate.extensions, certificate.public_key()
     except Exception as error:  # cryptography's errors have no common base.
-        raise UnusableCertificate("cannot be read") from error
+        raise Unreadable("cannot be read") from error
     return certificates
 
 

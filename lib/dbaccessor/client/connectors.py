@@ -19,7 +19,16 @@ from dbaccessor.client.write_window import ExtraConnectionRefused
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.network import peer_version
-from dbaccessor.network.dial import AddressBook, Caller, Conversation, Dialer, DialError, RefusedByPeer, Unsupported
+from dbaccessor.network.dial import (
+    AddressBook,
+    Caller,
+    Conversation,
+    Dialer,
+    DialError,
+    RefusedByPeer,
+    UnknownAuthority,
+    Unsupported,
+)
 from dbaccessor.network.handshake import Answer
 from dbaccessor.network.raft_terms import LocalTerms, RemoteTerms, Terms
 from dbaccessor.network.tls import tls_contexts
@@ -33,7 +42,6 @@ from dbaccessor.timing import STALL_REPORT_SECONDS
 
 _OWN_SECONDS = 0.2
 _OTHER_CLUSTER = "belongs to another cluster or epoch"
-_NOT_ASKED = "the timeout expired before any member could be asked"
 # The pause between polling rounds. It grows, because an election that is already slow may take much longer.
 _PAUSE_SECONDS = 0.02
 _PAUSE_GROWTH = 1.05
@@ -62,6 +70,7 @@ class Connector:
         self._conversations: dict[str, Conversation] = {}
         self._lingering: asyncio.Task[None] | None = None
         self._problems: dict[str, str] = {}
+        self._is_authority_rejected = False
         # The duration of the last reported stall, and the monotonic time at which that report expires.
         self._stall_report = (0, 0.0)
         # This future resolves to the leader's Raft name as soon as a controller reports one.
@@ -130,8 +139,8 @@ class Connector:
 
     def _explain(self, problems: str) -> str:
         """Return why the search found no leader. `problems` describes what went wrong at each address."""
-        if problems == _NOT_ASKED:
-            return problems
+        if not self._problems:
+            return "the timeout expired before any member could be asked"
         if responding := ", ".join(sorted(address for address, problem in self._problems.items() if not problem)):
             summary = f"no member is the leader, so the cluster may have no quorum; responding: {responding}"
         else:
@@ -175,7 +184,8 @@ class Connector:
             if linger_task is not None:
                 linger_task.cancel()
             self._next_report = loop.create_future()
-            self._problems = {"": _NOT_ASKED}
+            self._problems = {}
+            self._is_authority_rejected = False
             self._tasks = {"": loop.create_task(self._keep_asking())}
         may_linger = self._dialer.keyring is not None
         try:
@@ -215,7 +225,7 @@ class Connector:
                 for address in self._addresses_to_ask():
                     if address not in self._tasks:
                         self._tasks[address] = loop.create_task(self._ask(address))
-                if self._tasks.keys() == self._problems.keys() == {""}:
+                if self._tasks.keys() == {""} and not self._problems:
                     self._problems[""] = "no addresses are known"
                 due = loop.time() + pause
                 pause = min(_PAUSE_GROWTH * pause, _MAX_PAUSE_SECONDS)
@@ -238,6 +248,7 @@ class Connector:
                 self._notify(answer.name)
         except DialError as error:
             self._problems[address] = str(error)
+            self._is_authority_rejected |= isinstance(error, UnknownAuthority)
             self._record(conversation, None)
         del self._tasks[address]
 
@@ -393,7 +404,7 @@ class OutsideConnector(Connector):
             except BadCredentials as error:
                 return f"this client cannot use its files in {keyring.directory}: {error}"
         is_accepted_somewhere = "" in self._problems.values()
-        if is_accepted_somewhere or tls_contexts.UNKNOWN_AUTHORITY not in problems:
+        if is_accepted_somewhere or not self._is_authority_rejected:
             return super()._explain(problems)
         cause = ", perhaps because the relation was removed" if self.is_application else ""
         problems = problems.replace("this member's", "this client's")

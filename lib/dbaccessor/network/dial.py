@@ -47,6 +47,10 @@ class Distrusted(DialError):
     """The other controller is running, but one side rejects the other's certificate."""
 
 
+class UnknownAuthority(Distrusted):
+    """The other controller does not trust the authority of the caller's certificate."""
+
+
 class Barred(DialError):
     """The responding process is not the one that runs this member."""
 
@@ -411,7 +415,8 @@ class Conversation:
                 else:
                     answer = await self._ask(entry)
         except (ssl.SSLError, handshake.WrongPeer) as error:
-            raise Distrusted(f"{dialer.book.describe(self.address)}: {describe(error)}") from error
+            kind = UnknownAuthority if getattr(error, "reason", None) == tls_contexts.UNKNOWN_AUTHORITY else Distrusted
+            raise kind(f"{dialer.book.describe(self.address)}: {describe(error)}") from error
         except (OSError, EOFError, BadCredentials) as error:
             raise DialError(f"{dialer.book.describe(self.address)} is not responding: {describe(error)}") from error
         if not answer.accepted:

@@ -140,7 +140,7 @@ class Pool:
             self._loop = loop
         return loop.time() + seconds
 
-    async def enter(self, deadline: float) -> None:
+    async def enter(self, deadline: float, hint: str = "") -> None:
         """Wait until fewer than `size` callers are between `enter` and `leave`. Raises NotReady or Overloaded."""
         if not self._slots.locked():
             await self._slots.acquire()
@@ -150,7 +150,7 @@ class Pool:
         self._waiting += 1
         self.measured.queue += 1
         try:
-            async with retry.in_time(deadline, f"other {self._noun} on {self._name} did not finish in time"):
+            async with retry.in_time(deadline, f"other {self._noun} on {self._name} did not finish in time{hint}"):
                 await self._slots.acquire()
         finally:
             self._waiting -= 1

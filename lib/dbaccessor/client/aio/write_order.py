@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 
 from dbaccessor import errors
-from dbaccessor.client import retry
+from dbaccessor.client import retry, stalls
 from dbaccessor.client.aio.backlog import Backlog, Write
 from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.write_window import WriteWindow
@@ -39,7 +39,7 @@ class WriteOrder:
         self.window = WriteWindow()
         self._writers = writers
         self._backlog = backlog
-        self._problem = f"other transactions on {name} did not finish in time"
+        self._problem = f"other transactions on {name} did not finish in time{stalls.FIND_HOLDER}"
         self._turns: list[Turn] = []
         self._change = asyncio.Event()
 
@@ -47,7 +47,7 @@ class WriteOrder:
     async def transaction(self, deadline: float) -> AsyncIterator[None]:
         """Run the block after all earlier writes, and before all later ones. Raises NotReady or Overloaded."""
         with self._backlog.waiting(None):
-            await self._writers.enter(deadline)
+            await self._writers.enter(deadline, stalls.FIND_HOLDER)
             try:
                 await self._wait(lambda: not self._turns, deadline)
                 yield
@@ -77,7 +77,7 @@ class WriteOrder:
             self._end(turn)
 
     async def _wait_in_queue(self, write: Write) -> None:
-        await self._writers.enter(write.deadline)
+        await self._writers.enter(write.deadline, stalls.FIND_HOLDER)
         try:
             await self._wait(self._has_room, write.deadline)
             if write.outcome is None and len(self._backlog.next_group()) > self.window.size():

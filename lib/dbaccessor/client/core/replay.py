@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Concatenate, Final, Generic, ParamSpec, TypeVar
 
 from dbaccessor import errors
+from dbaccessor.client import stalls
 from dbaccessor.client.core import journal, marking, sharing
 from dbaccessor.client.core.journal import Journal, Outcome
 from dbaccessor.client.core.route import Route
@@ -248,7 +249,9 @@ class ReplayableTransaction(Generic[_C]):
                 connection.close()
             self._route.release(connection)
             if isinstance(error, (*_LOST, errors.Indefinite)) and not self.read_only:
-                raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
+                # A request that times out in the leader's queue gets no response, and so does not have the code BUSY.
+                hint = stalls.FIND_HOLDER if connection.has_timed_out else ""
+                raise self._route.lock_error(f"{NO_LOCK}: {error}{hint}", code=error.code) from error
             if isinstance(error, errors.Indefinite):
                 raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
             raise

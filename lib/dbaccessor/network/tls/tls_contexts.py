@@ -32,10 +32,10 @@ log = logging.getLogger(__name__)
 
 _DER = 2  # _ssl.ENCODING_DER
 
-UNKNOWN_AUTHORITY = "it does not trust the authority of this member's certificate"
+UNKNOWN_AUTHORITY = "TLSV1_ALERT_UNKNOWN_CA"
 # OpenSSL's names for the alerts that the other side sends before it disconnects, and their meaning.
 _ALERTS = {
-    "TLSV1_ALERT_UNKNOWN_CA": UNKNOWN_AUTHORITY,
+    UNKNOWN_AUTHORITY: "it does not trust the authority of this member's certificate",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it reports that this member's certificate has expired: compare the clocks",
     "SSLV3_ALERT_BAD_CERTIFICATE": "it does not accept this member's certificate",
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it does not accept this member's certificate",

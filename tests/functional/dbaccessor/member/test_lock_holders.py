@@ -23,7 +23,7 @@ from message_facts import has_facts, with_facts
 from programs import lock_holder
 
 DATABASES = ("main", "local", "remote", "loop")
-POINTER = with_facts("dbaccessor status", "hactl status")
+POINTER = with_facts("holding the write lock", "status")
 ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 4711 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n WHERE 'secret' > ?"
 HIDDEN = "WITH RECURSIVE n(i) AS (SELECT ? UNION ALL SELECT i + ? FROM n) SELECT count(*) FROM n WHERE ? > ?"
 
@@ -158,7 +158,7 @@ def test_errors_of_waiters_point_to_the_status(served):
         others = asyncio.run(wait_on_a_loop())
 
     assert str(raised.value) == "database is locked"
-    assert [str(error).count("`dbaccessor status`") for error in (raised.value.__cause__, *others)] == [1, 1, 1]
+    assert [str(error).count("holding the write lock") for error in (raised.value.__cause__, *others)] == [1, 1, 1]
 
 
 @pytest.mark.parametrize("is_local", [False, True])

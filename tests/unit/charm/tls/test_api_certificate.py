@@ -260,3 +260,12 @@ def test_a_certificate_is_not_served_without_a_link_or_if_clients_would_refuse_i
 
     assert has_facts(story.hooks(), "own certificate", "would reject", "juju status company")
     assert story.served() is None
+
+
+def test_unreadable_root_certificate_points_to_api_root_ca(story: Story):
+    story.hooks()
+    entry = COMPANY.sign(story.request)
+    broken = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+    story.state = dataclasses.replace(story.state, config={"api-root-ca": broken})
+
+    assert "api-root-ca=@FILE" in story.publish(certificates=[entry])

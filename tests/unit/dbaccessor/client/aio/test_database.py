@@ -303,10 +303,25 @@ def test_pool_closes_idle_connections_and_keeps_those_in_use(monkeypatch: pytest
     hold_database(play)
 
 
+@pytest.mark.parametrize(
+    ("answer", "hints"), [(SILENCE, 1), (failure(errors.BUSY), 1), (failure(errors.NOT_LEADER), 0)]
+)
+def test_failed_lock_request_points_to_the_holder_unless_the_leader_was_lost(answer: object, hints: int):
+    async def play(node: FakeNode, database: Database) -> None:
+        await database.run(insert)
+        node.script = answering(BEGIN=[answer] * 1000)
+        with pytest.raises(errors.NotReady) as raised:
+            await database.run(insert, deadline_seconds=0.5)
+
+        assert str(raised.value).count("holding the write lock") == hints
+
+    hold_database(play)
+
+
 def test_transaction_queued_past_its_deadline_raises_not_ready():
     async def play(node: FakeNode, database: Database) -> None:
         async with database.transaction():
-            with pytest.raises(errors.NotReady, match="did not finish in time"):
+            with pytest.raises(errors.NotReady, match="did not finish in time.*holding the write lock"):
                 await database.run(insert, deadline_seconds=0.05)
         await database.run(insert)
 

@@ -164,7 +164,7 @@ def search_as_client(controller: Controller, keyring: Keyring) -> str:
     async def search() -> str:
         with connector._searching():
             async with asyncio.timeout(20):
-                while "" in connector._problems or "has not responded yet" in str(connector._problems):
+                while not connector._problems or "has not responded yet" in str(connector._problems):
                     await asyncio.sleep(0.01)
             return str(connector._no_leader())
 
