@@ -125,8 +125,7 @@ def _resolve_app_bag(
         status.add(Code.BOOTSTRAP_UNCONFIRMED())
         return None
     if not app.generation:
-        reason = status.incomplete_view_reason
-        status.add(Code.NOT_PUBLISHED(detail=reason, is_due=not reason))
+        status.add(Code.NOT_PUBLISHED(detail=status.incomplete_view_reason))
         return None
     if facts.controller_id in app.departed:
         status.add(Code.DEPARTED(id=facts.controller_id))

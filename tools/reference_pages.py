@@ -121,7 +121,8 @@ def statuses() -> Iterator[str]:
 def _template_prose(template: str) -> str:
     """Return a template of the catalogue in the charm's phrases, with its parameters in capitals."""
     known = {**vars(phrases.CHARM), **problem.SINGULAR, "them": "it"}
-    text = re.sub(r"{(\w+)}", lambda field: known.get(field[1], field[1].upper()), re.sub(r"\[\w+\?", "[", template))
+    template = re.sub(r"\[\w+\?", "[", template).replace("|", "] or [")
+    text = re.sub(r"{(\w+)}", lambda field: known.get(field[1], field[1].upper()), template)
     return _help_prose(text).replace("[", r"\[")
 
 

@@ -254,12 +254,6 @@ class DbAccessor:
         deadline = asyncio.get_running_loop().time() + self._ready_seconds
         while (status := worker.status()).state != "serving":
             if retry.left(deadline) <= 0:
-                raise errors.NotReady(f"not ready after {self._ready_seconds:g} s: {_describe_waits(status)}")
+                problems = "; ".join(map(str, problem_list.collect(status, has_hactl=False)))
+                raise errors.NotReady(f"not ready after {self._ready_seconds:g} s: {problems}")
             await asyncio.sleep(_POLL_SECONDS)
-
-
-def _describe_waits(status: Status) -> str:
-    """Explain why a node is not serving. Every wait is listed, because the main reason may not be the root cause."""
-    waits = [f"{w.reason} ({w.remedy})" if w.remedy else w.reason for w in status.waits]
-    includes_reason = any(w.reason == status.reason for w in status.waits)
-    return "; ".join(waits if includes_reason else [status.reason, *waits])

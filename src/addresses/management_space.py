@@ -49,9 +49,7 @@ def find(
     network-get failed. `others` are the addresses on the `db-cluster` binding.
     """
     if failure or not candidates:
-        return SpaceRequest(
-            name, problem=Code.MANAGEMENT_EMPTY(space=name, app=app, detail=failure, is_empty=not failure)
-        )
+        return SpaceRequest(name, problem=Code.MANAGEMENT_EMPTY(space=name, app=app, detail=failure))
     usable = [
         c for c in candidates if scope_of(c.address) not in _UNREACHABLE_SCOPES and c.subnet and not c.duplicate_reason
     ]

@@ -98,10 +98,10 @@ def explain_wait(view: View, leaderless_seconds: float) -> Problem:
     if not view.members:
         return Code.LAST_COPY_ELECTION() if leaderless_seconds < _ELECTION_SECONDS else Code.LAST_COPY_NO_LEADER()
     if has_successor(view):
-        return Code.LAST_COPY_LEAVING(detail=view.refusal, is_first_try=not view.refusal)
+        return Code.LAST_COPY_LEAVING(detail=view.refusal)
     units = natural_order.sort(view.goal.alive - {view.unit})
-    is_many = len(units) > 2  # A longer list would push the remedy out of `juju status`.
-    return Code.LAST_COPY_NO_SUCCESSOR(names=not is_many and ", ".join(units), is_many=is_many)
+    # A longer list would push the remedy out of `juju status`.
+    return Code.LAST_COPY_NO_SUCCESSOR(names=len(units) <= 2 and ", ".join(units))
 
 
 def _is_below_quorum(subset: Collection[object], voters: Collection[object]) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import time
 from pathlib import Path
@@ -206,7 +205,7 @@ def unreachable(path: Path, error: NoSocket | SocketTimeout, instead: str = "") 
         return Failure(f"{message}: check journalctl -u {SERVICE}, and if this persists, {restart}", UNREACHABLE)
     if isinstance(error, ConnectionLost):
         return Failure(f"{error}; check journalctl -u {SERVICE}", UNREACHABLE)
-    if _is_in_use(path.parent):
+    if directory_lock.is_in_use(path.parent):
         message = f"a process is using {path.parent}, but is not listening on {path.name}"
         causes = "If controllerd is starting or stopping, or a recovery is running, wait"
         return Failure(f"{message}. {causes}. Otherwise the socket has been deleted: {restart}", UNREACHABLE)
@@ -231,12 +230,6 @@ def is_controller(state_dir: Path) -> bool:
 def _unit_of(state_dir: Path) -> str | None:
     """Return the unit that has this state directory, if this process is that unit's `hactl`."""
     return os.environ.get(UNIT) if os.environ.get(STATE_DIR) == str(state_dir) else None
-
-
-def _is_in_use(state_dir: Path) -> bool:
-    with contextlib.suppress(OSError):
-        return directory_lock.is_owned(state_dir)
-    return False
 
 
 def _has_files(state_dir: Path) -> bool:

@@ -61,7 +61,7 @@ def why_no_answer(directory: Path, error: Exception) -> str:
     state = member_client.ask(directory)  # A member has no status document before it knows its cluster.
     if state is not None and state.waits_for:
         return f"the member in {directory} is running but has no status yet: {state.waits_for}"
-    if not _is_in_use(directory):
+    if not directory_lock.is_in_use(directory, sockets.LOCK):
         return f"no member is running in {directory}: start the service"
     if isinstance(error, FileNotFoundError | ConnectionRefusedError):
         return (
@@ -74,9 +74,3 @@ def why_no_answer(directory: Path, error: Exception) -> str:
         f"the member in {directory} is running but not responding: check whether its process is paused or its disk"
         " is hung. If it does not recover, kill it with SIGKILL, and start it again"
     )
-
-
-def _is_in_use(directory: Path) -> bool:
-    with contextlib.suppress(OSError):
-        return any(directory_lock.is_owned(directory, name) for name in (sockets.LOCK, directory_lock.LOCK))
-    return False

@@ -147,7 +147,7 @@ class AddressWatch:
         # A stopped node reports a listen problem instead.
         error = listener.loopback_problem(conf, self.proxy.listening, conf.others.values())
         if error is not None and self.proxy.facts.running:
-            waits.append(Wait("loopback", Code.LISTENING_ON_LOOPBACK(detail=error.cause, advice=error.remedy)))
+            waits.append(Wait("loopback", Code.LISTENING_ON_LOOPBACK(detail=error.cause, advice=error.problem.remedy)))
         for i in filter(details.__contains__, conf.others):
             code = Code.MEMBER_MOVED if i in self._move_obstacles else Code.MEMBER_ADDRESS
             waits.append(Wait(f"address of {i}", code(name=remedies.named(conf, [i]), detail=details[i])))

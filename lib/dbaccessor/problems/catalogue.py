@@ -1,11 +1,22 @@
 """Every problem that a status can report: its seriousness, its level in Juju, its text and its remedy.
 
 To add a problem, add an entry here, and call it where the problem is detected: `Code.DISK_FULL(directory=path)`. Its
-name is its code in the status document (`disk-full`), so keep the name. No program matches a text, so reword freely.
+name is its code in the status document (`disk-full`), so keep the name. Any text written here can be reworded. Then
+hand the Problem to one of these, depending on what it should affect:
+
+- `problem_list._find`: only the status commands and the JSON document.
+- `waits.Problems.waits`: the member's waits, which `juju status` also shows.
+- `status_document._assess_health`: the cluster's health, and therefore the exit code of the status commands.
+- `HookStatus.add` in the charm: the unit's status.
+
+Without a quorum, the problem that explains it is "blocked" if it has a remedy, and otherwise "waiting", whatever its
+level is here (`Problem.as_outage`). So adding or removing a remedy can change a level.
+
+In a text or a remedy:
 
 - `{name}` is a parameter, or one of the mode's `phrases`. `{detail}` is another component's description of the cause.
 - `{s}`, `{is}`, `{has}`, `{it}` and `{entries}` agree with the parameter `count`. `{them}` refers to `{names}`.
-- `[name?text]` appears only if that parameter is true.
+- `[name?text]` appears only if that parameter is true. `[name?text|other]` has an alternative for when it is not.
 - On one line, a semicolon precedes the remedy, unless the text ends with a colon.
 
 Use no value that changes often, because controllerd triggers a charm hook whenever its status line changes.
@@ -33,15 +44,15 @@ _RESTORE_OR_ACCEPT = "restore a backup, or juju run {app}/leader accept-data-los
 _CHOOSE_DATA = "choose which data to keep with {recover}"
 _KEEP_OTHERS = "to keep the others' data, stop this member, move its state directory away, and start it again"
 _CORRECT_LIST = (
-    "correct the member list; if it is already correct, stop the member whose data you do not want, move its state"
-    " directory away, and start it again"
+    "correct the member list; if it is already correct, stop the member whose data you do not want,"
+    " move its state directory away, and start it again"
 )
 _REPAIR_DISK = "repair the disk, and this member will resume"
 _USE_LISTEN = "correct the name, or set `listen` to 0.0.0.0; the member retries automatically"
 _ONE_PROCESS = "run only one process for each member: stop the unwanted process"
 _BIND_MANAGEMENT = (
-    "run `juju bind {app} management=<space>` or give this unit an address in the space; until then, agents get all of"
-    " its addresses"
+    "run `juju bind {app} management=<space>` or give this unit an address in the space;"
+    " until then, agents get all of its addresses"
 )
 _HAND_OVER = "juju run {app}/leader hand-over-database application={application} request={request}"
 _LAST_COPY = "may hold the last copy of the data:"
@@ -64,10 +75,8 @@ class Code(Definition):
     CRITICAL_ZONE = (NOTE, ACTIVE, "losing zone {zones} stops writes:", "{spread}")
     MEMBERS_JOINING = (NOTE, ACTIVE, "waiting for {names} to join")
     ROLES_CHANGING = (NOTE, ACTIVE, "roles are still changing: {detail}")
-    MEMBER_NOT_JOINED = (NOTE, ACTIVE, "member {id} is listed but has not joined:",
-        "if it is running, see its status; otherwise start it, or use dbaccessor remove-member")
-    MEMBERS_NOT_JOINED = (NOTE, ACTIVE, "members {ids} are listed but have not joined:",
-        "if they are running, see their status; otherwise start them, or use dbaccessor remove-member")
+    MEMBER_NOT_JOINED = (NOTE, ACTIVE, "member{s} {ids} {is} listed but {has} not joined:",
+        "run dbaccessor status there, start {it} if necessary, or use dbaccessor remove-member")
 
     # Other members
     NOT_RESPONDING = (FAULT, ACTIVE, "{names} {is} not responding", "[is_overdue?revive {them}, or {gone_with_quorum}]")
@@ -91,16 +100,16 @@ class Code(Definition):
         "switch off only {ip} ({name}) until this clears")
     DROPPED = (PRECAUTION, ACTIVE, "dropped {ids}: keep their machines off", "see `hactl status`")
     DROPPED_UNLISTED = (PRECAUTION, ACTIVE, "dropped {ids}: keep their machines off until this message disappears",
-        '[sql_ids?once those machines no longer exist: hactl sql --write --yes "DELETE FROM controller_dropped'
-        ' WHERE controller_id IN ({sql_ids})"]')
+        "[sql_ids?once those machines no longer exist:"
+        ' hactl sql --write --yes "DELETE FROM controller_dropped WHERE controller_id IN ({sql_ids})"]')
     DROPPED_LISTED = (PRECAUTION, ACTIVE,
         "dropped {ids}: each rejoins when it starts; do not start one that cannot reach this machine")
 
     # Writes have stopped
-    STALL = (OUTAGE, ACTIVE, "commits have stalled for over {duration}[mib? while replicating {mib} MiB]"
-        "[is_small? with {count} log {entries} waiting]",
-        "check the network of {leader} (the leader) and the voters' disks[can_stop?; if that link is"
-        " faulty, stop {leader}]")
+    STALL = (OUTAGE, ACTIVE,
+        "commits have stalled for over {duration} [mib?while replicating {mib} MiB|with {count} log {entries} waiting]",
+        "check the network of {leader} (the leader) and the voters' disks"
+        "[can_stop?; if that link is faulty, stop {leader}]")
     ELECTION = (OUTAGE, WAITING, "no leader; an election may be in progress")
     NO_QUORUM = (OUTAGE, BLOCKED, "no quorum: {names} {is} not responding", "revive {them}, or {gone}")
     NO_QUORUM_RECENT = (OUTAGE, BLOCKED, "no quorum: {names} {is} not responding",
@@ -108,30 +117,28 @@ class Code(Definition):
     NO_QUORUM_ABSENT = (OUTAGE, WAITING, "no quorum: {detail}", "{advice}")
     NO_QUORUM_STARTING = (OUTAGE, WAITING, "no quorum until {names} {has} started")
     NO_QUORUM_PENDING_UNITS = (OUTAGE, BLOCKED,
-        "no quorum: writes resume when [unit?{unit}][is_several?the {count} new units] {has} started",
+        "no quorum: writes resume when [unit?{unit}|the {count} new units] {has} started",
         "if a new machine is stuck, remove its unit with --force")
     NO_QUORUM_VOTERS_REMOVED = (OUTAGE, BLOCKED, "no quorum: too many voters were removed",
-        "unless a new unit has their storage, run [can_rebuild?rebuild-cluster][needs_force? force=true]"
-        "[must_recover?recover-cluster]")
+        "unless a new unit has their storage, run [can_rebuild?rebuild-cluster|recover-cluster]"
+        "[needs_force? force=true]")
     NO_QUORUM_ALL_RESPONDING = (OUTAGE, BLOCKED, "no quorum, although every remaining {noun} is responding",
-        "[stopped?run {status} on {stopped} and fix what it reports; as a last resort, which can lose"
-        " writes, ]{repair}")
+        "[stopped?run {status} on {stopped} and fix what it reports; as a last resort, which can lose writes, ]"
+        "{repair}")
     NO_QUORUM_EMPTY_MEMBER = (OUTAGE, BLOCKED, "no quorum: {detail}",
-        "mount its disk or put its data back, then restart it; if the data is permanently lost, restart"
-        " this member with"
-        " the lost members marked as departed, then list them again")
+        "mount its disk or put its data back, then restart it; if the data is permanently lost,"
+        " restart this member with the lost members marked as departed, then list them again")
     NO_QUORUM_OLD_DISKS = (OUTAGE, BLOCKED, "no quorum: the data on {names} predates a rejoin under a new identity",
-        "put the newer data back; if it is lost, stop {names} and rebuild the cluster on {newest} with"
-        " {force}, which can"
-        " lose writes")
+        "put the newer data back;"
+        " if it is lost, stop {names} and rebuild the cluster on {newest} with {force}, which can lose writes")
     NO_LEADER_HERE = (OUTAGE, WAITING, "no leader here, but {name} is following {leader}")
     NO_LEADER_ALONE = (OUTAGE, BLOCKED, "no leader, although this node is the only member",
         "check the log and restart {process}")
     NO_LEADER_NO_ADDRESS = (OUTAGE, BLOCKED, "no leader, and the configuration does not assign this {noun} an address",
         "{advice}")
     NO_LEADER_OLD_CONF = (OUTAGE, BLOCKED,
-        "no leader; the configuration (generation {generation}) is not newer than the"
-        " last join (generation {joined})", "{newer_conf}")
+        "no leader; the configuration (generation {generation}) is not newer than the last join (generation {joined})",
+        "{newer_conf}")
     NO_LEADER_REMOVED_RUNNING = (OUTAGE, BLOCKED,
         "no leader; {name} was removed but is still responding with this cluster's data", "stop {process} on {name}")
     NO_LEADER_NOT_CONTACTED = (OUTAGE, BLOCKED, "no leader; member {name} could not be contacted yet",
@@ -140,7 +147,7 @@ class Code(Definition):
     NO_LEADER_OUTDATED_LOG = (OUTAGE, BLOCKED, "no leader; {detail}", "compare the members' data with {recover}")
 
     # Starting and joining
-    NO_CONF = (LOCAL, WAITING, "[detail?{detail}][is_missing?there is no controller configuration file yet]",
+    NO_CONF = (LOCAL, WAITING, "[detail?{detail}|there is no controller configuration file yet]",
         "wait for the charm to write it (see juju status); without a charm, call ownconf.write")
     CONF_REJECTED = (LOCAL, WAITING, "a newer controller.conf was rejected: {detail}")
     CONF_OF_OTHER_MEMBER = (LOCAL, WAITING, "the configuration is {noun} {theirs}'s, but this node is {noun} {ours}'s",
@@ -198,15 +205,15 @@ class Code(Definition):
     DISK_FAILED = (OUTAGE, BLOCKED, "the disk containing {directory} has failed ({detail}):",
         "see `dmesg` on the machine")
     NEARLY_FULL = (CAPACITY, ACTIVE, "database{s} {names} {is} over {percent}% full",
-        "delete rows, or [can_raise?raise application-database-mib][is_at_maximum?move tables to another database]")
+        "delete rows, or [can_raise?raise application-database-mib|move tables to another database]")
     WRITE_LOCK_HELD = (WORKLOAD, ACTIVE, "database {database}: write lock held for {seconds} s by {holder}",
         "if other writers are waiting, end that transaction or stop its program")
 
     # Lost, damaged and copied data
     DATA_LOST = (LOST_DATA, BLOCKED, _DATA_LOST,
-        "to restore a backup: juju run {app}/leader restore-backup new-cluster=true file=FILE; to recover an old unit's"
-        " state directory: juju run {app}/leader recover-cluster force=true from=DIR; to continue without the data:"
-        " juju run {app}/leader accept-data-loss")
+        "to restore a backup: juju run {app}/leader restore-backup new-cluster=true file=FILE;"
+        " to recover an old unit's state directory: juju run {app}/leader recover-cluster force=true from=DIR;"
+        " to continue without the data: juju run {app}/leader accept-data-loss")
     DATA_LOST_BRIEF = (LOST_DATA, BLOCKED, _DATA_LOST, _RESTORE_OR_ACCEPT)
     DATA_LOST_AND_MORE = (LOST_DATA, BLOCKED, f"{_DATA_LOST} ({POINTER}); {{detail}}",
         f"for the lost data, {_RESTORE_OR_ACCEPT}")
@@ -259,10 +266,11 @@ class Code(Definition):
         "give all members the same `cluster`, or correct `members`")
     SEVERAL_CLUSTERS = (LOCAL, WAITING, "{noun} {ids} have the data of {total} clusters with the same name",
         _CORRECT_LIST)
-    CLAIMED = (LOCAL, WAITING, "this {noun} started its own cluster, but {noun} {id} of another cluster with the same"
-        " certificate authority counts it as a member",
-        "to join that cluster, stop this member, move its state directory away, and start it with that cluster's member"
-        " list; to keep this data as a separate cluster, stop this member and use dbaccessor recover")
+    CLAIMED = (LOCAL, WAITING, "this {noun} started its own cluster,"
+        " but {noun} {id} of another cluster with the same certificate authority counts it as a member",
+        "to join that cluster, stop this member, move its state directory away,"
+        " and start it with that cluster's member list;"
+        " to keep this data as a separate cluster, stop this member and use dbaccessor recover")
 
     # Addresses
     NO_ADDRESS = (LOCAL, WAITING, "the configuration (generation {generation}) does not assign {name} an address",
@@ -279,8 +287,8 @@ class Code(Definition):
     MEMBER_ADDRESS = (LOCAL, WAITING, "{name}: {detail}",
         "correct the name or the member list; this member will keep retrying")
     MEMBER_MOVED = (LOCAL, WAITING, "{name}: {detail}",
-        "this member will switch to the new address once that changes; or"
-        " restart it with the new address in its member list")
+        "this member will switch to the new address once that changes;"
+        " or restart it with the new address in its member list")
     WRONG_ID = (LOCAL, WAITING, "the cluster knows {host} as member {real_id}, not as {id}",
         "if this persists, restart this member with {real_id}={host} in `members`")
     DUPLICATE_PROCESS = (LOCAL, WAITING,
@@ -302,7 +310,7 @@ class Code(Definition):
     ADDRESS_NOT_PUBLISHED = (LOCAL, WAITING, "waiting for the leader to publish this unit's address")
     ADDRESS_TAKEN = (LOCAL, WAITING, "{ip} is already used by {name}:", "give this machine its own address")
     MANAGEMENT_EMPTY = (LOCAL, WAITING,
-        "juju-mgmt-space is {space}: [detail?{detail}][is_empty?no address on the management binding]",
+        "juju-mgmt-space is {space}: [detail?{detail}|no address on the management binding]",
         _BIND_MANAGEMENT)
     MANAGEMENT_UNREACHABLE = (LOCAL, BLOCKED, "juju-mgmt-space is {space}:",
         _BIND_MANAGEMENT + "; no address is reachable by agents among {addresses}")
@@ -346,8 +354,7 @@ class Code(Definition):
         "remove {unit} and add a unit on another machine")
     NO_PEER_RELATION = (LOCAL, WAITING, "waiting for the db-cluster peer relation")
     UNITS_STARTING = (LOCAL, WAITING, "waiting for {names} to start")
-    NOT_PUBLISHED = (LOCAL, WAITING,
-        "waiting: [detail?{detail}][is_due?the leader has not published the controllers yet]")
+    NOT_PUBLISHED = (LOCAL, WAITING, "waiting: [detail?{detail}|the leader has not published the controllers yet]")
     BOOTSTRAP_UNCONFIRMED = (LOCAL, WAITING,
         "waiting for the next hook to confirm which controller bootstraps the cluster")
     INCOMPLETE_VIEW = (NOTE, ACTIVE, "{detail}")
@@ -362,15 +369,14 @@ class Code(Definition):
     STORAGE_DETACHED = (LOCAL, WAITING, "this unit's storage (name: data) is not attached")
     STORAGE_WRONG = (LOCAL, BLOCKED, "{storage} does not contain this unit's data:",
         "run juju detach-storage {storage}, then attach the correct storage")
-    STORAGE_OUTDATED = (LOST_DATA, BLOCKED, "this unit's storage [is_member?may be][aside?is] outdated:",
-        "juju add-unit {app} --attach-storage {storages}; if that storage is lost: "
-        "[is_member?juju run {unit} rebuild-cluster force=true][aside?juju run {unit} recover-cluster"
-        " force=true from={aside}]")
+    STORAGE_OUTDATED = (LOST_DATA, BLOCKED, "this unit's storage [is_member?may be|is] outdated:",
+        "juju add-unit {app} --attach-storage {storages}; if that storage is lost:"
+        " juju run {unit} [is_member?rebuild-cluster force=true|recover-cluster force=true from={aside}]")
     STORAGE_UNUSED = (NOTE, ACTIVE, "data is on the machine's disk, not in the data storage",
         "to move it: juju add-unit {app}, then juju remove-unit {unit}")
     STORAGE_HAS_WRITES = (LOST_DATA, BLOCKED, "{directory} may contain writes that the cluster lacks:",
-        "move it elsewhere, or preview what reverting to it would discard: juju run {unit} recover-cluster force=true"
-        " from={directory}")
+        "move it elsewhere, or preview what reverting to it would discard:"
+        " juju run {unit} recover-cluster force=true from={directory}")
     DATA_ASIDE = (LOST_DATA, ACTIVE, "check {directory} for lost writes, then move it")
     REPLACING_DATA = (LOCAL, MAINTENANCE, "replacing the cluster's data")
     BACKUP_S3 = (NOTE, ACTIVE, "{detail}")
@@ -383,8 +389,8 @@ class Code(Definition):
     DATABASE_MISSING = (LOST_DATA, BLOCKED, "{title} is waiting because database {database} is missing:",
         f"restore its data, or run {_HAND_OVER} database=new")
     DATABASE_OWNER_UNKNOWN = (OUTAGE, BLOCKED, "{title} may be the owner of {databases}:",
-        "[holder?it now holds {holder}'s data; if that is right, ][is_restoring?when the restore of"
-        " {database} has finished, ]"
+        "[holder?it now holds {holder}'s data; if that is right, ]"
+        "[is_restoring?when the restore of {database} has finished, ]"
         + _HAND_OVER + " database={database}, or database=new")
     DATABASE_REQUESTED_TWICE = (OUTAGE, BLOCKED,
         "{title} requested database {request} twice, so relation {relation} has no database:",
@@ -404,9 +410,8 @@ class Code(Definition):
     LAST_COPY_ELECTION = (LOCAL, WAITING, f"{_LAST_COPY} waiting for the cluster to elect a leader")
     LAST_COPY_NO_LEADER = (LOCAL, BLOCKED, f"{_LAST_COPY} the cluster has no leader:",
         "start the other units' machines")
-    LAST_COPY_LEAVING = (LOCAL, WAITING,
-        _LAST_COPY + " this unit [detail?{detail}][is_first_try?is leaving the cluster]")
-    LAST_COPY_NO_SUCCESSOR = (LOCAL, WAITING, _LAST_COPY + " waiting for [names?{names}][is_many?a new unit] to join",
+    LAST_COPY_LEAVING = (LOCAL, WAITING, _LAST_COPY + " this unit [detail?{detail}|is leaving the cluster]")
+    LAST_COPY_NO_SUCCESSOR = (LOCAL, WAITING, _LAST_COPY + " waiting for [names?{names}|a new unit] to join",
         "if that fails, add another unit")
     COPYING_BACKUPS = (LOCAL, MAINTENANCE, "copying this unit's backups to the units that stay")
     BACKUPS_LOST = (LOCAL, MAINTENANCE, "backups not copied to another unit, and lost with this machine: {files}")

@@ -13,7 +13,7 @@ from dbaccessor.problems import phrases
 
 Level = Literal["blocked", "maintenance", "waiting", "active"]  # Juju's status names, the highest first.
 
-_OPTIONAL: Final = re.compile(r"\[(\w+)\?(.*?)\]")
+_OPTIONAL: Final = re.compile(r"\[(\w+)\?([^|\]]*)\|?(.*?)\]")
 SINGULAR: Final = {"s": "", "is": "is", "has": "has", "it": "it", "entries": "entry"}
 PLURAL: Final = {"s": "s", "is": "are", "has": "have", "it": "them", "entries": "entries"}
 
@@ -100,4 +100,4 @@ class Definition(enum.Enum):
 
 def fill(template: str, values: Mapping[str, object]) -> str:
     """Fill in a template of the catalogue. Values are inserted last, so brackets and braces in them are harmless."""
-    return _OPTIONAL.sub(lambda part: part[2] if values.get(part[1]) else "", template).format_map(values)
+    return _OPTIONAL.sub(lambda part: part[2] if values.get(part[1]) else part[3], template).format_map(values)

@@ -64,8 +64,7 @@ class State(msgspec.Struct, frozen=True, tag=True):
     def of(cls, status: Status) -> State:
         # If a member has no leader or no cluster, its other waits explain why, so list those first.
         ordered = sorted(status.waits, key=lambda wait: wait.for_ in ("leader", "join"))
-        waits = "; ".join(f"{wait.reason} ({wait.remedy})" if wait.remedy else wait.reason for wait in ordered)
-        waits = without_node_ids(waits, "member")
+        waits = without_node_ids("; ".join(str(wait.problem) for wait in ordered), "member")
         cluster = status.cluster
         if status.state == "serving" and cluster is not None and cluster.health in ("healthy", "degraded"):
             has_disk_fault = any(wait.for_ == "disk" for wait in status.waits)

@@ -39,6 +39,13 @@ def is_owned(state_dir: Path, lock_name: str = LOCK) -> bool:
     return False
 
 
+def is_in_use(state_dir: Path, *other_locks: str) -> bool:
+    """Return whether a process holds LOCK or one of `other_locks`, or False if that cannot be checked."""
+    with contextlib.suppress(OSError):
+        return any(is_owned(state_dir, name) for name in (*other_locks, LOCK))
+    return False
+
+
 def _is_locked_exclusively(descriptor: int) -> bool:
     if not _try_lock(descriptor, fcntl.LOCK_SH):
         return True

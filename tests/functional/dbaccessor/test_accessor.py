@@ -250,7 +250,7 @@ def test_listen_failure_raises_not_ready_with_a_remedy(cluster: Cluster):
             other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             other.bind((cluster.address(0), 17666))
             other.listen()
-            with pytest.raises(errors.NotReady, match=r"cannot listen on .* \(check this machine's addresses"):
+            with pytest.raises(errors.NotReady, match=r"cannot listen on .*; check this machine's addresses"):
                 async with DbAccessor(cluster.state_dir(0), ready_seconds=2):
                     raise AssertionError
 

@@ -9,7 +9,7 @@ from dbaccessor.problems.catalogue import Code
 
 def reword(template):
     """Replace all words and punctuation, but keep the parameters and the optional parts."""
-    return re.sub(r"(\{\w*\}|\[\w+\?|\])|[^{\[\]]+", lambda part: part[1] or "blah", template)
+    return re.sub(r"(\{\w*\}|\[\w+\?|[|\]])|[^{\[|\]]+", lambda part: part[1] or "blah", template)
 
 
 def reword_everything(monkeypatch):

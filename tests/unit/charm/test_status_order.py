@@ -98,7 +98,7 @@ def cluster_states() -> dict[str, Condition]:
             Rank.STOPS_WRITES,
             "rival epochs",
             POINTER,
-            cluster=degraded(remedies.split(CONF, ["1"])),
+            cluster=degraded(Code.SPLIT(CONF, names=remedies.named(CONF, ["1"]))),
             document={"state": "waiting", "waits": [rival]},
             levels=("waiting", "waiting"),
         ),

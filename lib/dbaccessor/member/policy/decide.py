@@ -63,7 +63,7 @@ def _decide(view: View) -> Action:
     if conf is None:
         if view.running is not None:
             return Serve(reasons.SERVING_WITHOUT_CONF)
-        return Wait("bind-address", Code.NO_CONF(detail=view.conf_problem, is_missing=not view.conf_problem))
+        return Wait("bind-address", Code.NO_CONF(detail=view.conf_problem))
     identity = view.disk.identity
     if identity is None:
         if not view.disk.has_files:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dbaccessor import timing
 from dbaccessor.conf import ControllerConf
-from dbaccessor.member.policy import remedies
 from dbaccessor.member.policy.actions import Wait
 from dbaccessor.member.policy.situation import View
 from dbaccessor.problems.catalogue import Code
@@ -44,5 +43,5 @@ def silent_rival_notice(view: View, identity: Identity) -> Wait | None:
     """Return a Wait if a peer was recently in a rival epoch. A few missed responses do not end a split."""
     for peer in view.peers:
         if rival_of(identity.epoch, peer.last_epoch) and (peer.silent_seconds or 0) < timing.ABSENT_SECONDS:
-            return Wait("epoch", remedies.split(view.conf, [peer.controller_id]))
+            return Wait("epoch", Code.SPLIT(view.conf, names=view.named(peer.controller_id)))
     return None

@@ -92,7 +92,7 @@ def _check_epoch_and_leader(view: View, identity: Identity) -> str | None:
         data = f"this node's data, from epoch {identity.epoch}"
         return f"epoch {superseding_epoch} exists: {data}, is being put aside, and the node will join that epoch"
     rival = rival_notice(view, identity)
-    return None if rival is None else f"{rival.reason}: {rival.remedy}"
+    return None if rival is None else str(rival.problem)
 
 
 def _check_is_voter(view: View, identity: Identity, running: Running, voters: frozenset[str]) -> str | None:

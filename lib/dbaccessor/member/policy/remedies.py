@@ -110,13 +110,9 @@ def no_quorum(
         if len(surviving_ids) > 1 or not has_voter:
             # Until they have departed, a rebuild is refused unless the operator confirms that their machines are off.
             needs_force = has_voter and not set(lost_ids) <= set(conf.departed)
-            return Code.NO_QUORUM_VOTERS_REMOVED(
-                can_rebuild=has_voter, needs_force=needs_force, must_recover=not has_voter
-            )
+            return Code.NO_QUORUM_VOTERS_REMOVED(can_rebuild=has_voter, needs_force=needs_force)
         count = len(conf.pending_units)  # `juju status` has no room to name several units.
-        return Code.NO_QUORUM_PENDING_UNITS(
-            count=count, unit=count == 1 and conf.pending_units[0], is_several=count > 1
-        )
+        return Code.NO_QUORUM_PENDING_UNITS(count=count, unit=count == 1 and conf.pending_units[0])
     return not_responding(conf, lost_ids, absences, has_quorum=False, rebooting=rebooting)
 
 
@@ -129,10 +125,6 @@ def continue_with(conf: ControllerConf | None, controller_id: str, *, can_rebuil
     if can_rebuild:
         return advice.rebuild.format(name)
     return f"stop {name}, and run {advice.recover} on its state directory"
-
-
-def split(conf: ControllerConf | None, rivals: Sequence[str]) -> Problem:
-    return Code.SPLIT(conf, **_subject(conf, rivals))
 
 
 def too_few_members(conf: ControllerConf | None) -> Problem:
@@ -149,9 +141,7 @@ def unjoined_members(conf: ControllerConf | None, members: Collection[str]) -> P
     if conf is None or conf.mode is not Mode.STANDALONE:
         return None
     ids = natural_order.sort(conf.db_bind_addresses.keys() - {*members})
-    if len(ids) > 1:
-        return Code.MEMBERS_NOT_JOINED(ids=", ".join(ids))
-    return Code.MEMBER_NOT_JOINED(id=ids[0]) if ids else None
+    return Code.MEMBER_NOT_JOINED(ids=", ".join(ids), count=len(ids)) if ids else None
 
 
 def alternative_to_command(command: str, conf: ControllerConf) -> str | None:
@@ -174,18 +164,14 @@ def nearly_full(databases: Sequence[DatabaseSize]) -> Problem:
     names = ", ".join(sorted(f"{database.name} (limit {database.limit_bytes >> 20} MiB)" for database in databases))
     # Only a related application's database has a lower limit.
     can_raise = any(database.limit_bytes < size_limits.MAX_DATABASE_BYTES for database in databases)
-    return Code.NEARLY_FULL(
-        names=names, count=len(databases), percent=NEARLY_FULL_PERCENT, can_raise=can_raise, is_at_maximum=not can_raise
-    )
+    return Code.NEARLY_FULL(names=names, count=len(databases), percent=NEARLY_FULL_PERCENT, can_raise=can_raise)
 
 
 def stalled(stall: Stall, leader: str, *, can_stop_leader: bool = False) -> Problem:
     """Describe stalled commits. `can_stop_leader` means that the other voters would still have a quorum."""
     duration = next((text for seconds, text in _DURATIONS.items() if stall.seconds >= seconds), "10 s")
     mib = f"{stall.size_bytes / _MIB:.1f}" if stall.size_bytes >= _MIB // 10 else ""
-    return Code.STALL(
-        duration=duration, mib=mib, is_small=not mib, count=stall.entries, leader=leader, can_stop=can_stop_leader
-    )
+    return Code.STALL(duration=duration, mib=mib, count=stall.entries, leader=leader, can_stop=can_stop_leader)
 
 
 def fallback_sqlite(version: str) -> Problem | None:

@@ -19,17 +19,13 @@ _OWN_NAME_SECONDS = 1.0
 
 
 class CannotListen(OSError):
-    """This machine has lost the address, or cannot listen on it. `remedy` says what to do."""
+    """This machine has lost the address, or cannot listen on it."""
 
     def __init__(self, ip: str, port: int, error: OSError) -> None:
         self.cause = error.strerror or str(error)
         code = Code.ADDRESS_LOST if error.errno == errno.EADDRNOTAVAIL else Code.CANNOT_LISTEN
         self.problem = code(ip=ip, port=port, detail=self.cause)
         super().__init__(self.problem.text)
-
-    @property
-    def remedy(self) -> str:
-        return self.problem.remedy
 
 
 class UnusableName(CannotListen):

@@ -139,7 +139,7 @@ def _assess_health(
             cause = remedies.no_quorum(conf, missing_ids, member_ids, view.absences, rebooting_ids)
         return _Verdict("no-quorum", cause and cause.as_outage())  # With a quorum, an election needs no help.
     if rivals := natural_order.sort(view.rivals):
-        return _Verdict("degraded", remedies.split(conf, rivals))
+        return _Verdict("degraded", Code.SPLIT(conf, names=remedies.named(conf, rivals), count=len(rivals)))
     if wait := next((w for w in waits if w.for_ == "cluster"), None):
         return _Verdict("degraded", wait.problem)
     member_problems = [problems[m.dqlite_id].about(name(m)) for m in members if m.dqlite_id in problems]

@@ -126,7 +126,7 @@ async def _listen(proxy: Proxy, settings: Settings, on_wait: Callable[[str], Non
             first, *more = listener.local_ips(address, local_only=settings.secret is None)
             return await proxy.listen(first, host_port.split(address, 0)[1], *more)
         except listener.CannotListen as error:
-            on_wait(f"{error} ({error.remedy})")
+            on_wait(str(error.problem))
         await asyncio.sleep(_PAUSE_SECONDS)
 
 

@@ -173,9 +173,9 @@ class _Service:
         if request.address or request.command == "add-member":
             request = await self._check_newcomer(request)
             listening = self._proxy.listening
-            if problem := listener.loopback_problem(self._conf, listening, [request.address]):
+            if error := listener.loopback_problem(self._conf, listening, [request.address]):
                 raise errors.Refused(
-                    f"{request.address} would be unable to join, because {problem.cause}: {problem.remedy}"
+                    f"{request.address} would be unable to join, because {error.cause}: {error.problem.remedy}"
                 )
         plan = await self._decide_with_retries(request)
         log.info("%s: %s", request.command, dict(plan.changes) or "no changes")
@@ -248,7 +248,7 @@ class _Service:
         deadline = self._loop.time() + _LEADER_SECONDS
         while not (view := await self._worker.survey()).leader or self._worker.state != "serving":
             if self._loop.time() >= deadline:
-                waits = (f"{w.reason} ({w.remedy})" for w in self._worker.status().waits if w.remedy)
+                waits = (str(w.problem) for w in self._worker.status().waits if w.remedy)
                 reason = "; ".join(waits) or "see dbaccessor status"
                 raise errors.NotReady(f"nothing was changed because this member has no leader: {reason}")
             await asyncio.sleep(_PAUSE_SECONDS)

@@ -5,10 +5,12 @@ from __future__ import annotations
 import argparse
 import ast
 import dataclasses
+import itertools
 import re
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
 import typer
 import yaml
 
@@ -29,11 +31,11 @@ SOURCE = [path.read_text() for tree in ("src", "lib") for path in (ROOT / tree).
 
 
 def texts() -> Iterator[str]:
-    """Yield each phrase, and each template in each mode with all its optional parts and "X" for a parameter."""
+    """Yield each phrase, and each branch of each template in each mode, with "X" for a parameter."""
     for mode in MODES:
         yield from dataclasses.astuple(mode)
-        for entry in Code:
-            template = re.sub(r"\[\w+\?|\]", " ", f"{entry.text}; {entry.remedy}")
+        for entry, branch in itertools.product(Code, (r" \2 ", r" \3 ")):
+            template = problem._OPTIONAL.sub(branch, f"{entry.text}; {entry.remedy}")
             yield " ".join(
                 re.sub(r"\{(\w+)\}", lambda field, mode=mode: getattr(mode, field[1], "X"), template).split()
             )
@@ -100,6 +102,11 @@ def test_problem_agrees_in_number_and_names_its_subject_once_on_one_line():
     assert "a, b are" in silent.text
     assert "a, b" in silent.remedy
     assert str(silent).count("a, b") == 1
+
+
+@pytest.mark.parametrize(("value", "text"), [("a|b]", "x a|b], y"), ("", "x none")])
+def test_optional_part_may_have_an_alternative(value: str, text: str):
+    assert problem.fill("x [value?{value}|none][value?, y]", {"value": value}) == text
 
 
 def test_the_manual_explains_only_codes_that_exist():

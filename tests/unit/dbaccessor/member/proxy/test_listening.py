@@ -71,7 +71,7 @@ def test_an_unusable_name_is_a_problem_unless_the_member_listens_for_it_already(
 
     listen_on(listening, "new.test")
     assert listening.problem.cause == "the cause"
-    assert remedy in listening.problem.remedy
+    assert remedy in listening.problem.problem.remedy
 
 
 def test_try_out_refuses_a_name_only_if_all_its_addresses_are_taken(monkeypatch):
