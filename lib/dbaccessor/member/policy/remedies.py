@@ -64,16 +64,26 @@ def not_responding(
         code = Code.NOT_RESPONDING if has_quorum else Code.NO_QUORUM if failed_ids else Code.NO_QUORUM_RECENT
         them = named(conf, failed_ids) if failed_ids != missing_ids else ""
         return code(conf, **_subject(conf, missing_ids), them=them, is_overdue=bool(failed_ids))
-    if held_ids := [i for i in staying_ids if absences[i] == "hold"]:
-        units = " ".join(conf.units.get(i, "UNIT") if conf is not None else "UNIT" for i in held_ids)
-        problem = Code.MEMBER_HELD(**_subject(conf, held_ids), units=units)
-    elif stopped_ids := [i for i in staying_ids if absences[i] != "restart"]:
-        problem = Code.MEMBER_SHUT_DOWN(**_subject(conf, stopped_ids))
+    if staying_ids:
+        problems = _announced_absences(conf, {i: absences[i] for i in staying_ids})
     else:
-        problem = (Code.MEMBER_RESTARTING if staying_ids else Code.MEMBER_LEAVING)(
-            **_subject(conf, staying_ids or silent)
-        )
-    return problem if has_quorum else Code.NO_QUORUM_ABSENT(detail=problem.text, advice=problem.remedy)
+        problems = [Code.MEMBER_LEAVING(**_subject(conf, silent))]
+    text = "; ".join(problem.text for problem in problems)
+    if has_quorum:
+        return problems[0].replace(text=text, message="; ".join(map(str, problems)))
+    return Code.NO_QUORUM_ABSENT(detail=text, advice=problems[0].remedy)
+
+
+def _announced_absences(conf: ControllerConf | None, absences: Mapping[str, str]) -> list[Problem]:
+    """Return a problem for each kind of absence. Only the first can have a remedy."""
+    held_ids = [i for i in absences if absences[i] == "hold"]
+    units = " ".join(conf.units.get(i, "UNIT") if conf is not None else "UNIT" for i in held_ids)
+    problems = [Code.MEMBER_HELD(**_subject(conf, held_ids), units=units)] if held_ids else []
+    if stopped_ids := [i for i in absences if absences[i] not in ("hold", "restart")]:
+        problems.append(Code.MEMBER_SHUT_DOWN(**_subject(conf, stopped_ids)))
+    if restarting_ids := [i for i in absences if absences[i] == "restart"]:
+        problems.append(Code.MEMBER_RESTARTING(**_subject(conf, restarting_ids)))
+    return problems
 
 
 def _subject(conf: ControllerConf | None, controller_ids: Collection[str]) -> dict[str, object]:
@@ -100,13 +110,9 @@ def no_quorum(
         if len(surviving_ids) > 1 or not has_voter:
             # Until they have departed, a rebuild is refused unless the operator confirms that their machines are off.
             needs_force = has_voter and not set(lost_ids) <= set(conf.departed)
-            return Code.NO_QUORUM_VOTERS_REMOVED(
-                can_rebuild=has_voter, needs_force=needs_force, must_recover=not has_voter
-            )
+            return Code.NO_QUORUM_VOTERS_REMOVED(can_rebuild=has_voter, needs_force=needs_force)
         count = len(conf.pending_units)  # `juju status` has no room to name several units.
-        return Code.NO_QUORUM_PENDING_UNITS(
-            count=count, unit=count == 1 and conf.pending_units[0], is_several=count > 1
-        )
+        return Code.NO_QUORUM_PENDING_UNITS(count=count, unit=count == 1 and conf.pending_units[0])
     return not_responding(conf, lost_ids, absences, has_quorum=False, rebooting=rebooting)
 
 
@@ -119,10 +125,6 @@ def continue_with(conf: ControllerConf | None, controller_id: str, *, can_rebuil
     if can_rebuild:
         return advice.rebuild.format(name)
     return f"stop {name}, and run {advice.recover} on its state directory"
-
-
-def split(conf: ControllerConf | None, rivals: Sequence[str]) -> Problem:
-    return Code.SPLIT(conf, **_subject(conf, rivals))
 
 
 def too_few_members(conf: ControllerConf | None) -> Problem:
@@ -139,9 +141,7 @@ def unjoined_members(conf: ControllerConf | None, members: Collection[str]) -> P
     if conf is None or conf.mode is not Mode.STANDALONE:
         return None
     ids = natural_order.sort(conf.db_bind_addresses.keys() - {*members})
-    if len(ids) > 1:
-        return Code.MEMBERS_NOT_JOINED(ids=", ".join(ids))
-    return Code.MEMBER_NOT_JOINED(id=ids[0]) if ids else None
+    return Code.MEMBER_NOT_JOINED(ids=", ".join(ids), count=len(ids)) if ids else None
 
 
 def alternative_to_command(command: str, conf: ControllerConf) -> str | None:
@@ -164,18 +164,14 @@ def nearly_full(databases: Sequence[DatabaseSize]) -> Problem:
     names = ", ".join(sorted(f"{database.name} (limit {database.limit_bytes >> 20} MiB)" for database in databases))
     # Only a related application's database has a lower limit.
     can_raise = any(database.limit_bytes < size_limits.MAX_DATABASE_BYTES for database in databases)
-    return Code.NEARLY_FULL(
-        names=names, count=len(databases), percent=NEARLY_FULL_PERCENT, can_raise=can_raise, is_at_maximum=not can_raise
-    )
+    return Code.NEARLY_FULL(names=names, count=len(databases), percent=NEARLY_FULL_PERCENT, can_raise=can_raise)
 
 
 def stalled(stall: Stall, leader: str, *, can_stop_leader: bool = False) -> Problem:
     """Describe stalled commits. `can_stop_leader` means that the other voters would still have a quorum."""
     duration = next((text for seconds, text in _DURATIONS.items() if stall.seconds >= seconds), "10 s")
     mib = f"{stall.size_bytes / _MIB:.1f}" if stall.size_bytes >= _MIB // 10 else ""
-    return Code.STALL(
-        duration=duration, mib=mib, is_small=not mib, count=stall.entries, leader=leader, can_stop=can_stop_leader
-    )
+    return Code.STALL(duration=duration, mib=mib, count=stall.entries, leader=leader, can_stop=can_stop_leader)
 
 
 def fallback_sqlite(version: str) -> Problem | None:

@@ -164,7 +164,7 @@ def search_as_client(controller: Controller, keyring: Keyring) -> str:
     async def search() -> str:
         with connector._searching():
             async with asyncio.timeout(20):
-                while "" in connector._problems or "has not responded yet" in str(connector._problems):
+                while not connector._problems or "has not responded yet" in str(connector._problems):
                     await asyncio.sleep(0.01)
             return str(connector._no_leader())
 
@@ -219,4 +219,4 @@ def test_an_application_whose_grant_has_ended_since_the_handshake_is_refused(sta
 
     refusal = applications.admit(Mock(), "127.0.0.1", Grant("shop", "", 1, 1), Hello(purpose="client"))
 
-    assert (refusal.label, applications.connections) == ("lost", {})
+    assert (refusal.code, refusal.label, applications.connections) == ("revoked", "lost", {})
