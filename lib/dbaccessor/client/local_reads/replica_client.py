@@ -11,7 +11,6 @@ import contextlib
 import functools
 import math
 import os
-import random
 import socket
 import threading
 from collections.abc import Callable
@@ -29,7 +28,6 @@ from dbaccessor.dqlite.raft import read_index
 from dbaccessor.dqlite.raft.read_index import ReadIndex
 from dbaccessor.network import raft_terms
 from dbaccessor.network.dial import Dialer, DialError
-from dbaccessor.network.handshake import Purpose
 from dbaccessor.state import unix_sockets
 from dbaccessor.support import decoding, interruptions
 
@@ -80,17 +78,18 @@ class ReplicaClient:
         self._caller = self._dialer.caller
         if (self._caller.cluster_uuid, self._caller.epoch) != (offer.cluster_uuid, offer.epoch):
             raise DialError(f"the replica is from epoch {offer.epoch}, but the leader is in epoch {self._caller.epoch}")
-        self._leader = self._open_stream(leader, purpose="read-index")
+        self._leader = self._adopt(dialing.open_socket(self._dialer, self._caller, leader, "read-index"))
         self._leader_name = leader
-        candidates = sorted(offer.voters - {leader, offer.name})
-        random.shuffle(candidates)
-        for name in candidates:
-            if self._has_majority():
-                return
-            with contextlib.suppress(DialError):
-                self._witnesses[name] = self._open_stream(name, purpose="terms")
-        if not self._has_majority():
-            raise DialError("cannot reach a majority of the voters, or there are fewer than three")
+        if self._has_majority():
+            return
+        # The first voters to respond become the witnesses, so one that is paused or unreachable causes no delay.
+        candidates = offer.voters - {leader, offer.name}
+        with contextlib.closing(dialing.open_concurrently(self._dialer, self._caller, candidates, "terms")) as dials:
+            for name, connected_socket in dials:
+                self._witnesses[name] = self._adopt(connected_socket)
+                if self._has_majority():
+                    return
+        raise DialError("cannot reach a majority of the voters, or there are fewer than three")
 
     def close(self) -> None:
         with self._lock:
@@ -267,8 +266,7 @@ class ReplicaClient:
         members = (self._leader_name, self._offer.name, *self._witnesses)
         return proof.can_confirm(members, self._offer.voters)
 
-    def _open_stream(self, member: str, purpose: Purpose) -> Stream:
-        connected_socket = dialing.open_socket(self._dialer, self._caller, member, purpose)
+    def _adopt(self, connected_socket: socket.socket) -> Stream:
         return Stream(self._sockets.enter_context(connected_socket))
 
     def _close_sockets(self) -> None:

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import socket
+from collections.abc import Generator, Iterable
+from concurrent import futures
 
+from dbaccessor.client.sync import shield
 from dbaccessor.network import dial, handshake, lookup
 from dbaccessor.network.dial import Caller, Dialer, DialError, RefusedByPeer, Unsupported
 from dbaccessor.network.handshake import Hello, Purpose
@@ -29,6 +33,42 @@ def open_socket(dialer: Dialer, caller: Caller, name: str, purpose: Purpose, is_
         raise
     except (OSError, EOFError, BadCredentials) as error:
         raise DialError(f"{name} at {address}: {dial.describe(error)}") from error
+
+
+def open_concurrently(
+    dialer: Dialer, caller: Caller, names: Iterable[str], purpose: Purpose
+) -> Generator[tuple[str, socket.socket]]:
+    """Dial all the nodes, and yield each name with its socket as soon as it is open. Failed dials are skipped.
+
+    Closing the generator does not wait for the remaining dials, whose sockets are closed when they open.
+    """
+
+    def dial_one(name: str, outcome: futures.Future[socket.socket | None]) -> None:
+        connected_socket = None
+        try:
+            with contextlib.suppress(DialError):
+                connected_socket = open_socket(dialer, caller, name, purpose)
+        finally:
+            outcome.set_result(connected_socket)
+
+    pending = {}
+    try:
+        for name in names:
+            outcome: futures.Future[socket.socket | None] = futures.Future()
+            if shield.start(functools.partial(dial_one, name, outcome)):
+                pending[outcome] = name
+        for outcome in futures.as_completed(pending):  # Each dial has its own deadline.
+            name = pending.pop(outcome)
+            if (connected_socket := outcome.result()) is not None:
+                yield name, connected_socket
+    finally:
+        for outcome in pending:
+            outcome.add_done_callback(_close_unused)
+
+
+def _close_unused(outcome: futures.Future[socket.socket | None]) -> None:
+    if (connected_socket := outcome.result()) is not None:
+        connected_socket.close()
 
 
 def _open(dialer: Dialer, endpoint: Endpoint, hello: Hello) -> socket.socket:

@@ -31,7 +31,7 @@ AT_TEN = ReadIndex(term=7, needed=10, commit=10, changed=1)
 
 
 class Machine:
-    """The member `name` with a replica at position 10, in term 7."""
+    """The member `name` with a replica at position 10, in term 7. The third voter is paused."""
 
     def __init__(self, state_dir: Path, name: str, patch: pytest.MonkeyPatch, ending: contextlib.ExitStack) -> None:
         (state_dir / shared_state.FOLDER).mkdir()
@@ -44,8 +44,13 @@ class Machine:
         self.server.shared.position = 10
         self.dialer = Dialer(Caller("u", EPOCH), AddressBook(), timings.PATIENT)
         self.others: dict[str, socket.socket] = {}
+        self.third_resumes = threading.Event()
+        ending.callback(self.third_resumes.set)
 
         def open_socket(_dialer: Dialer, _caller: Caller, name: str, _purpose: str) -> socket.socket:
+            if name == THIRD:
+                self.third_resumes.wait(30)
+                raise DialError("timed out")
             near, far = socket.socketpair()
             self.others[name] = ending.enter_context(far)
             return near
@@ -84,6 +89,42 @@ def machine(request, tmp_path: Path, monkeypatch) -> Iterator[Machine]:
 def test_a_voter_asks_only_the_leader(machine: Machine):
     assert machine.is_fresh()
     assert list(machine.others) == [LEADER]
+
+
+@pytest.mark.parametrize("machine", [LEADER, STAND_BY], indirect=True)
+def test_a_paused_voter_is_not_waited_for_and_its_late_connection_is_closed(machine: Machine, monkeypatch):
+    open_other_socket = dialing.open_socket
+    near, far = socket.socketpair()
+    third_is_dialled = threading.Event()
+
+    def open_socket(dialer: Dialer, caller: Caller, name: str, purpose: str) -> socket.socket:
+        if name == THIRD:
+            third_is_dialled.set()
+            machine.third_resumes.wait(30)
+            return near
+        assert purpose == "read-index" or third_is_dialled.wait(30)
+        return open_other_socket(dialer, caller, name, purpose)
+
+    monkeypatch.setattr(dialing, "open_socket", open_socket)
+
+    with near, far:
+        assert machine.is_fresh()
+        machine.third_resumes.set()
+        far.settimeout(30)
+        assert far.recv(1) == b""
+
+
+@pytest.mark.parametrize("machine", [LEADER], indirect=True)
+def test_the_dial_fails_if_no_witness_is_reachable(machine: Machine, monkeypatch):
+    def open_socket(_dialer: Dialer, _caller: Caller, name: str, _purpose: str) -> socket.socket:
+        if name != LEADER:
+            raise DialError("connection refused")
+        return socket.socket()
+
+    monkeypatch.setattr(dialing, "open_socket", open_socket)
+
+    with pytest.raises(DialError, match="majority"):
+        machine.replica.dial(LEADER)
 
 
 def test_a_replica_behind_the_needed_index_is_not_read(machine: Machine):
