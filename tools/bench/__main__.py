@@ -9,7 +9,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -17,8 +17,12 @@ import typer
 from rich.console import Console
 
 from bench import busy_program, cutoff, etcd, growth, promises, scale, table
+from bench.bulk import catalogue
+from bench.bulk import runs as bulk_runs
+from bench.bulk import tables as bulk_tables
 from bench.cluster import BenchError, Cluster
 from bench.drivers import application, comparison, workloads
+from bench.drivers.application import Values
 from bench.numbers import ratio, spread
 from dbaccessor.dqlite import library_file
 from demo import pace, result_file
@@ -91,9 +95,15 @@ class Bench:
         with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
             self.skipped |= application.measure(self.note, Path(name), plan)
 
-    def markdown(self) -> str:
-        """Return the tables of `application` and `drivers` as Markdown."""
-        lines = [line for ms in self._round_trips_ms for line in application.markdown(self.values, ms)]
+    def bulk(self, works: Sequence[str], round_trips_ms: Sequence[float], scales: Sequence[int]) -> None:
+        self._round_trips_ms = round_trips_ms
+        plan = bulk_runs.Plan(works, round_trips_ms, scales, rounds=self._rounds)
+        with tempfile.TemporaryDirectory(prefix="ha-controller-bench-") as name:
+            self.skipped |= bulk_runs.measure(self.note, Path(name), plan)
+
+    def markdown(self, make_table: Callable[[Values, float], Iterable[str]]) -> str:
+        """Return the table of each round trip, and that of `drivers`, as Markdown."""
+        lines = [line for ms in self._round_trips_ms for line in make_table(self.values, ms)]
         return "\n".join([*lines, *comparison.markdown(self.values), f"engine: {library_file.path()}"])
 
     def busy_program(self) -> None:
@@ -243,12 +253,13 @@ def main(
     only_drivers: Annotated[
         bool, typer.Option("--drivers", help="Only compare reads and commits over TLS with PostgreSQL.")
     ] = False,
+    only_bulk: Annotated[bool, typer.Option("--bulk", help="Only compare bulk work with PostgreSQL.")] = False,
     work_texts: Annotated[
-        list[str] | None, typer.Option("--work", help="With --drivers, run workloads whose names contain this text.")
+        list[str] | None, typer.Option("--work", help="Run only the workloads whose names contain this text.")
     ] = None,
     round_trips_ms: Annotated[
         list[float] | None,
-        typer.Option("--round-trip", help="With --drivers, use only this round-trip time, in ms.", min=0, max=50),
+        typer.Option("--round-trip", help="Use only this round-trip time, in ms.", min=0, max=50),
     ] = None,
     only_busy: Annotated[bool, typer.Option("--busy", help="Measure only commits under CPU contention.")] = False,
     only_scale: Annotated[bool, typer.Option("--scale", help="Measure only many idle models and agents.")] = False,
@@ -258,10 +269,13 @@ def main(
     check: Annotated[bool, typer.Option("--check", help="Exit with status 1 unless every promise is met.")] = False,
 ) -> None:
     """Benchmark a three-node cluster on loopback, and compare it with etcd if that is installed."""
-    if (work_texts or round_trips_ms) and not only_drivers:
-        raise typer.BadParameter("--work and --round-trip require --drivers")
+    is_comparison = only_drivers or only_bulk
+    if only_drivers and only_bulk:
+        raise typer.BadParameter("--drivers and --bulk are separate runs; specify one of them")
+    if (work_texts or round_trips_ms) and not is_comparison:
+        raise typer.BadParameter("--work and --round-trip require --drivers or --bulk")
     try:
-        works = workloads.choose(work_texts or ())
+        works = workloads.choose(catalogue.WORKLOADS if only_bulk else workloads.NAMES, work_texts or ())
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--work") from None
     # Without this, SIGTERM would leave the measured processes behind.
@@ -276,6 +290,9 @@ def main(
             bench.application(works, sorted(set(round_trips_ms or application.ROUND_TRIPS_MS)))
             if not work_texts and not round_trips_ms:
                 bench.drivers()
+        elif only_bulk:
+            scales = bulk_runs.SCALES[:1] if quick else bulk_runs.SCALES
+            bench.bulk(works, sorted(set(round_trips_ms or bulk_runs.ROUND_TRIPS_MS)), scales)
         elif only_busy:
             bench.busy_program()
         elif only_scale:
@@ -287,15 +304,16 @@ def main(
         problem = str(error)
     # After a failure, the values measured so far are still valid.
     document = bench.document(load)
-    applicable = promises.GROWTH_PROMISES if only_growth else () if only_scale or only_drivers else promises.PROMISES
+    applicable = promises.GROWTH_PROMISES if only_growth else () if only_scale or is_comparison else promises.PROMISES
     applicable = (promises.BUSY_PROMISE,) if only_busy else applicable
     verdicts = promises.judge({**document["measures"], **document["ratios"]}, document["skipped"], applicable)
     document["promises"] = [verdict.record() for verdict in verdicts]
     content = (json.dumps(document, indent=2) + "\n").encode()
     is_saved = json_file is None or result_file.save(console, json_file, content)
     console.print()
-    if only_drivers:
-        console.print(bench.markdown(), markup=False, soft_wrap=True)
+    if is_comparison:
+        tables = bench.markdown(bulk_tables.markdown if only_bulk else application.markdown)
+        console.print(tables, markup=False, soft_wrap=True)
     else:
         console.print(table.table(document, verdicts))
     if quick:

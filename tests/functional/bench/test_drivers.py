@@ -3,6 +3,7 @@
 import pytest
 
 from bench import busy_program
+from bench.bulk import catalogue, runs, tables
 from bench.drivers import application, comparison, network, postgres, workloads
 from plugins import capabilities
 
@@ -55,6 +56,18 @@ def test_callers_and_replication_of_both_sides_have_the_delay(tmp_path):
         for driver in drivers:
             taken_ms = 1000 / results[application.name(work, round_trip_ms, driver)]
             assert taken_ms >= round_trips * round_trip_ms, (work, driver)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_each_bulk_workload_has_the_right_result_and_a_row(tmp_path):
+    values = {}
+    plan = runs.Plan(works=list(catalogue.WORKLOADS), round_trips_ms=[0], scales=[1], rounds=1)
+
+    runs.measure(lambda name, seconds: values.setdefault(name, [seconds]), tmp_path, plan)
+
+    assert min(values.values()) > [0]
+    assert [line.split(" | ")[0][2:] for line in tables.markdown(values, 0)][4:-1] == plan.works
 
 
 @pytest.mark.long

@@ -16,6 +16,7 @@ from typer.testing import CliRunner
 
 from bench import __main__ as command
 from bench import busy_program, etcd, promises
+from bench.bulk import runs
 from bench.drivers import application, comparison
 
 
@@ -208,6 +209,26 @@ def test_multiples_of_psycopg_pair_the_rounds_of_one_round_trip(said: Said, tmp_
         "transaction of 50 statements, dbaccessor / psycopg": {"median": 0.4, "min": 0.3, "max": 0.5},
         "transaction of 50 statements, at 2 ms, dbaccessor / psycopg": {"median": 3, "min": 3, "max": 3},
     }
+
+
+def test_bulk_table_marks_the_ratios_that_miss_the_round_trips_target(monkeypatch: pytest.MonkeyPatch):
+    seconds = {"psycopg": (0.1, 1), runs.LOCAL: (0.05, 1.5), runs.REMOTE: (0.3, 3)}
+
+    def measure(note: Callable[[str, float], None], folder: Path, plan: runs.Plan) -> dict[str, str]:
+        for work, round_trip_ms, side in itertools.product(plan.works, plan.round_trips_ms, seconds):
+            note(application.round_trip_name(round_trip_ms), round_trip_ms)
+            for scale, value in zip(plan.scales, seconds[side], strict=True):
+                note(runs.name(work, scale, round_trip_ms, side), value)
+        return {}
+
+    monkeypatch.setattr(runs, "measure", measure)
+
+    done = CliRunner().invoke(command.app, ["--bulk", "--work", "UPDATE, asyncio"])
+
+    assert [line for line in done.output.splitlines() if line.startswith("| executemany")] == [
+        "| executemany UPDATE, asyncio | 3,000 rows | 100 / 1,000 | 0.50 / 1.50 | **3.00** / **3.00** | 2 | 30.0 |",
+        "| executemany UPDATE, asyncio | 3,000 rows | 100 / 1,000 | 0.50 / **1.50** | **3.00** / **3.00** | 1 | 30.0 |",
+    ]
 
 
 @pytest.mark.parametrize(("round_trip_ms", "is_skipped"), [("0", False), ("2", True)])

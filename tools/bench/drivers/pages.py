@@ -53,17 +53,20 @@ class Remark(_Model):
         app_label, db_table = "bench", "remark"
 
 
-@contextlib.contextmanager
-def showing(arguments: Mapping[str, Any]) -> Iterator[Callable[[], object]]:
-    """Yield a function that makes the page. `arguments` are those of psycopg's `connect`, or of ours."""
+def database_settings(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Return an entry for Django's DATABASES. `arguments` are those of psycopg's `connect`, or of ours."""
     options: dict[str, Any]
     if "conninfo" in arguments:
         options = conninfo.conninfo_to_dict(**arguments)
-        database = {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "OPTIONS": options}
-    else:
-        options = dict(arguments)
-        database = {"ENGINE": "dbaccessor.frameworks.django", "NAME": options.pop("database"), "OPTIONS": options}
-    wrapper = utils.ConnectionHandler({"default": database})["default"]
+        return {"ENGINE": "django.db.backends.postgresql", "NAME": options.pop("dbname"), "OPTIONS": options}
+    options = dict(arguments)
+    return {"ENGINE": "dbaccessor.frameworks.django", "NAME": options.pop("database"), "OPTIONS": options}
+
+
+@contextlib.contextmanager
+def showing(arguments: Mapping[str, Any]) -> Iterator[Callable[[], object]]:
+    """Yield a function that makes the page. `arguments` are those of psycopg's `connect`, or of ours."""
+    wrapper = utils.ConnectionHandler({"default": database_settings(arguments)})["default"]
 
     def show() -> object:
         connections["default"], first = wrapper, random.randrange(1, 990)

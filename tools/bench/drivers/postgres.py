@@ -70,6 +70,13 @@ def running(folder: Path, machines: Sequence[Machine], *, tls: Path, databases: 
         yield url
 
 
+def run_client(program: str, *arguments: str | Path) -> None:
+    """Run psql or another of PostgreSQL's client programs. Raises BenchError."""
+    programs = _programs()
+    assert programs is not None
+    _run(programs / program, *arguments)
+
+
 def _settings(machine: Machine, tls: Path) -> list[str]:
     return [
         f"--listen_addresses={machine.address}",
@@ -97,7 +104,7 @@ def _wait_for_standbys(url: str, count: int) -> None:
 
 def _run(program: Path, *arguments: str | Path) -> None:
     command = [*_NOT_ROOT, str(program), *map(str, arguments)]
-    result = subprocess.run(command, capture_output=True, text=True, env=_environment(), timeout=60, check=False)
+    result = subprocess.run(command, capture_output=True, text=True, env=_environment(), timeout=300, check=False)
     if result.returncode:
         raise BenchError(f"{program.name} failed: {result.stderr.strip()}")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 import psycopg
@@ -106,12 +106,12 @@ ON_FILE: Final = (
 BACKGROUND_WRITER: Final = Workload("update_author", pause_seconds=0.01)
 
 
-def choose(texts: Sequence[str]) -> list[str]:
-    """Return the workloads whose names contain one of `texts`, or all if there is no text. Raises ValueError."""
+def choose(names: Collection[str], texts: Sequence[str]) -> list[str]:
+    """Return the workload names that contain one of `texts`, or all if there is no text. Raises ValueError."""
     for text in texts:
-        if not any(text in name for name in NAMES):
-            raise ValueError(f'no workload name contains "{text}". Choose from: {"; ".join(NAMES)}')
-    return [name for name in NAMES if not texts or any(text in name for text in texts)]
+        if not any(text in name for name in names):
+            raise ValueError(f'no workload name contains "{text}". Choose from: {"; ".join(names)}')
+    return [name for name in names if not texts or any(text in name for text in texts)]
 
 
 def fill(db: Any, database: str) -> None:
