@@ -30,6 +30,8 @@ OPERATIONS: Final = ("insert", "update", "delete")
 BEGAN: Final = "began"
 # This entry records that the next change to the table in `key` may be missing or out of order. Its `name` is LOG.
 DOUBT: Final = "doubt"
+# Like DOUBT, but REPLACE may delete a row unseen. A 0.10.0 watch ignores it, and would never renew the triggers for it.
+REPLACE_DOUBT: Final = "replace doubt"
 
 # `tag` distinguishes entries that have the same sequence number, as can happen after a restore.
 CREATE: Final = (
@@ -40,6 +42,8 @@ APPEND: Final = f"INSERT INTO {LOG} (name, operation, key)"
 # For each changed row, a trigger scans the schema objects that are newer than the mark. Marks are not counted, because
 # the watches of different tables would then keep overtaking each other.
 _MAX_NEWER_OBJECTS: Final = 10
+_IS_TRIGGER: Final = "type = 'trigger'"
+_IS_UNIQUE_INDEX: Final = "substr(sql, 1, 13) = 'CREATE UNIQUE'"
 
 
 class Triggers(enum.Enum):
@@ -60,9 +64,8 @@ def trigger_names(table: str) -> list[str]:
     return [f"{LOG}_{time}{operation}_{table}" for time in ("", "before_") for operation in OPERATIONS]
 
 
-def objects(table: str) -> str:
+def objects(table: str, is_relevant: str = f"{_IS_TRIGGER} OR {_IS_UNIQUE_INDEX}") -> str:
     """Return the FROM and WHERE clauses that find the table's mark, its triggers and its explicit unique indexes."""
-    is_relevant = "type = 'trigger' OR substr(sql, 1, 13) = 'CREATE UNIQUE'"
     return (
         f"FROM sqlite_schema WHERE (tbl_name = {string_literal(table)} COLLATE NOCASE AND ({is_relevant}))"
         f" OR (type = 'index' AND name = {string_literal(mark(table))})"
@@ -147,12 +150,12 @@ def _encode(values: Sequence[str]) -> str:
 
 
 def _before(table: Table, operation: str) -> str:
-    """Return a trigger that notes conflicting rows, and logs a DOUBT entry if a newer trigger or unique index exists.
+    """Return a trigger that notes conflicting rows, and logs a doubt if a newer trigger or unique index exists.
 
     It does so even for one that is dropped before any watch has seen it.
     """
-    newest = f"(SELECT name {objects(table.name)} ORDER BY rowid DESC LIMIT 1)"
-    doubts = [f"{newest} IS NOT {string_literal(mark(table.name))}"]
+    doubts = [_has_newer(table, objects(table.name))]
+    kind = f"iif({_has_newer(table, objects(table.name, _IS_TRIGGER))}, '{DOUBT}', '{REPLACE_DOUBT}')"
     conditions = list(conflicts.conditions(table))
     sources = [_conflicting_row(table, operation, condition) for condition in conditions if operation != "delete"]
     body = ""
@@ -160,27 +163,46 @@ def _before(table: Table, operation: str) -> str:
         is_deleted = "1" if operation == "delete" else f"NOT ({_has_same_key(table.key)})"
         body += f"DELETE {_pending(table)} AND {is_deleted} AND key = {_encode_key(table.key, 'old.')};"
     if sources:
-        doubts += filter(None, [conflicts.unknown_values(table)])
+        if has_unknown_values := conflicts.unknown_values(table):
+            doubts.append(_droppable(table, f"SELECT {has_unknown_values}"))
         # Earlier entries remain after an upsert or an ignored row. Those of the other operation may still be needed,
         # because another trigger can update the table in the middle of an insert.
         body += f"DELETE {_pending(table)} AND operation = '{operation}' AND {_pending_row_exists(table)};"
     for source in sources:
         entry = f"(SELECT min(0, min(seq)) - 1 FROM {LOG}), {string_literal(table.name)}, '{operation}'"
-        body += f"INSERT INTO {LOG} (seq, name, operation, key) SELECT {entry}, {_encode_key(table.key, '')} {source};"
+        body += f"INSERT INTO {LOG} (seq, name, operation, key) SELECT {entry}, found {source};"
     has_work = [f"EXISTS (SELECT 1 {source})" for source in (*sources, _pending(table)) if conditions]
     return (
         f"BEFORE {operation.upper()} ON {quoted(table.name)} WHEN {' OR '.join(doubts + has_work)}"
-        f" BEGIN {body} {_doubt(table.name, ' OR '.join(doubts))} {_trim()} END"
+        f" BEGIN {body} {_doubt(table.name, ' OR '.join(doubts), kind)} {_trim()} END"
     )
 
 
+def _has_newer(table: Table, source: str) -> str:
+    """Return a condition that holds unless the mark is the newest of these `objects`."""
+    return f"(SELECT name {source} ORDER BY rowid DESC LIMIT 1) IS NOT {string_literal(mark(table.name))}"
+
+
 def _conflicting_row(table: Table, operation: str, condition: str) -> str:
-    """Return the FROM and WHERE clauses that find the other row for which a condition from `conflicts` holds."""
+    """Return the FROM and WHERE clauses that yield, as `found`, the key of the other row that meets a condition."""
     own_row = "new" if operation == "insert" else "old"
     is_own_row = " AND ".join(f"{column} IS {own_row}.{column} COLLATE BINARY" for column in map(quoted, table.key))
     # A partial index may qualify its columns with the table's name, so the table has an alias only if it needs one.
     source = quoted(table.name) + (" AS t" if table.name in ("new", "old") else "")
-    return f"FROM {source} WHERE {condition} AND NOT ({is_own_row}) LIMIT 1"
+    key = f"SELECT {_encode_key(table.key, '')} FROM {source} WHERE {condition} AND NOT ({is_own_row}) LIMIT 1"
+    return f"FROM (SELECT {_droppable(table, key)} AS found) WHERE found IS NOT NULL"
+
+
+def _droppable(table: Table, query: str) -> str:
+    """Return the query as a scalar subquery that stays valid after DROP COLUMN, which SQLite would otherwise refuse.
+
+    A name that no longer exists resolves to a placeholder in an outer query. That is 0, because `unknown_values` looks
+    for NULL.
+    """
+    placeholders = ", ".join(f"0 AS {quoted(column.name)}" for column in conflicts.named_columns(table)) or "1"
+    for alias in ("new", quoted(table.name)):
+        query = f"SELECT ({query}) FROM (SELECT {placeholders}) AS {alias}"
+    return f"({query})"
 
 
 def _pending(table: Table) -> str:
@@ -240,8 +262,8 @@ def _after(table: Table, operation: str) -> str:
     return f"AFTER {operation.upper()} ON {quoted(table.name)} BEGIN {body} {_trim()} END"
 
 
-def _doubt(table: str, condition: str) -> str:
-    return f"{APPEND} SELECT '{LOG}', '{DOUBT}', {string_literal(table)} WHERE {condition};"
+def _doubt(table: str, condition: str, kind: str = f"'{DOUBT}'") -> str:
+    return f"{APPEND} SELECT '{LOG}', {kind}, {string_literal(table)} WHERE {condition};"
 
 
 def _trim() -> str:

@@ -88,6 +88,13 @@ def unknown_values(table: Table) -> str:
     return " OR ".join(f"new.{quoted(name)} IS NULL" for name in names if name in indexed)
 
 
+def named_columns(table: Table) -> list[Column]:
+    """Return the columns that the conditions may name."""
+    words = {_unquote(token, index.sql) for index in table.indexes if index.sql for token in tokens.split(index.sql)}
+    sources = {column for index in table.indexes for column in _sources(table, index)}
+    return [column for column in table.columns if column in sources or column.name.upper() in words]
+
+
 def _terms(table: Table, index: Index) -> Iterator[str]:
     expressions, predicate = _split(index.sql) if index.sql else ([], None)
     values = ", ".join(f"new.{quoted(column.name)} AS {quoted(column.name)}" for column in _sources(table, index))
@@ -101,7 +108,7 @@ def _terms(table: Table, index: Index) -> Iterator[str]:
 
 
 def _sources(table: Table, index: Index) -> Sequence[Column]:
-    """Return the columns that the index's terms may read. SQLite cannot drop a column while a trigger names it."""
+    """Return the columns that the index's terms may read."""
     names = {name.upper() for name, _ in index.terms if name is not None}
     if index.sql and any(name is None for name, _ in index.terms):
         names |= {_unquote(token, index.sql) for token in tokens.split(index.sql)}

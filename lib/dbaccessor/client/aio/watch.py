@@ -124,7 +124,9 @@ class Watch:
     def _enqueue(self, position: str, name: str, operation: Any, key: str) -> str | None:
         """Queue the entry if it is a change to our table. If it shows that changes may be missing, return why."""
         if (name, operation, key) == (LOG, changelog.DOUBT, self._table):
-            return "another trigger ran before the watch's, REPLACE may have deleted a row, or the table was rebuilt"
+            return "another trigger ran before the watch's, or the table was rebuilt"
+        if (name, operation, key) == (LOG, changelog.REPLACE_DOUBT, self._table):
+            return "REPLACE may have deleted a row, through a new unique index or a column's default"
         if name != self._table:
             return None
         if operation == changelog.BEGAN:

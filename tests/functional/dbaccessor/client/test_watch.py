@@ -359,6 +359,47 @@ def test_a_watch_follows_the_unique_indexes_of_its_table(play):
     play(story)
 
 
+@pytest.mark.parametrize(
+    "index",
+    [
+        "CREATE UNIQUE INDEX i ON job (more)",
+        "CREATE UNIQUE INDEX i ON job (lower(more), id)",
+        "CREATE UNIQUE INDEX i ON job (id, state) WHERE job.more <> 'b'",
+        "ALTER TABLE job ADD twice AS (2 * id); CREATE UNIQUE INDEX kept ON job (twice)",
+    ],
+)
+def test_the_triggers_let_a_column_be_dropped_and_keep_reporting_replace(play, index):
+    async def story(db):
+        await db.executescript(
+            f"ALTER TABLE job ADD more NOT NULL DEFAULT 'a'; CREATE UNIQUE INDEX s ON job (state); {index}"
+        )
+        changes = await started(db)
+
+        await db.executescript("DROP INDEX IF EXISTS i; ALTER TABLE job DROP more")
+        await db.execute("REPLACE INTO job VALUES (1, 'a'), (2, 'a')")
+
+        assert await so_far(db, changes) == [("insert", 1), ("delete", 1), ("insert", 2)]
+
+    play(story)
+
+
+def test_a_new_unique_index_logs_nothing_at_which_a_0_10_0_watch_stops(play):
+    doubts = "SELECT count(*) FROM schema_change WHERE operation = 'doubt'"
+
+    async def story(db):
+        await started(db)
+
+        await db.executescript("CREATE UNIQUE INDEX i ON job (state); INSERT INTO job VALUES (1, 1)")
+        assert await db.scalar(doubts) == 0
+
+        await db.executescript(
+            f"{trigger('SELECT 1')}; CREATE UNIQUE INDEX j ON job (-state); INSERT INTO job VALUES (2, 2)"
+        )
+        assert await db.scalar(doubts) == 1
+
+    play(story)
+
+
 def test_triggers_scan_few_schema_objects_after_the_schema_has_grown(play):
     newer = "SELECT count(*) FROM sqlite_schema WHERE rowid > (SELECT rowid FROM sqlite_schema WHERE name = ?)"
     tables = [f"t{number}" for number in range(12)]
