@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import itertools
 import sqlite3
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Protocol
 
 from dbaccessor import errors
@@ -199,9 +199,9 @@ class Cursor:
             if detect_types & sqlite3.PARSE_COLNAMES:
                 self._columns = tuple(map(conversion.plain_name, rows.columns))
         self.description = _describe(self._columns)
-        if isinstance(rows, Streamed | LargeRows) and self._streams and not detect_types:
-            self._must_convert = False
-            self._rows = _stream(rows, self._connection)
+        if isinstance(rows, Streamed | LargeRows) and self._streams:
+            self._must_convert = any(self._converters)
+            self._rows = _stream(rows, self._connection, self._converters)
             return
         try:
             self._rows = iter(rows.rows)
@@ -244,9 +244,11 @@ def _has_invalid_text(rows: Iterable[tuple[Any, ...]]) -> bool:
     return InvalidText in map(type, itertools.chain.from_iterable(rows))
 
 
-def _stream(rows: Streamed | LargeRows, connection: _Connection) -> Iterator[tuple[Any, ...]]:
+def _stream(
+    rows: Streamed | LargeRows, connection: _Connection, converters: Sequence[conversion.Converter | None]
+) -> Iterator[tuple[Any, ...]]:
     """Iterate over a streamed result without referencing the cursor, so that dropping the cursor ends the query."""
-    no_converters = [None] * len(rows.columns)
+    checks_text = not any(converters)  # Otherwise the cursor checks it while it converts each row.
     is_complete = False
 
     def parts() -> Iterator[Iterable[tuple[Any, ...]]]:
@@ -255,8 +257,8 @@ def _stream(rows: Streamed | LargeRows, connection: _Connection) -> Iterator[tup
             for part in rows.parts:
                 is_marked = isinstance(rows, Streamed)
                 is_invalid = isinstance(part, PartWithInvalidText) if is_marked else _has_invalid_text(part)
-                if connection.text_factory is str and is_invalid:
-                    yield map(lambda row: conversion.convert(row, rows.columns, no_converters, str), part)  # noqa: C417
+                if checks_text and connection.text_factory is str and is_invalid:
+                    yield map(lambda row: conversion.convert(row, rows.columns, converters, str), part)  # noqa: C417
                 else:
                     yield part
         except errors.DbAccessorError as error:

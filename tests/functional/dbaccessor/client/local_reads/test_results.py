@@ -128,6 +128,21 @@ def test_a_streamed_result_keeps_its_state_while_later_reads_see_new_writes(pair
     assert cursor.fetchmany(5000)[-1] == (5000, 0)
 
 
+def test_a_result_with_converters_is_streamed_and_only_other_columns_must_be_utf_8(pair, monkeypatch):
+    monkeypatch.setitem(sqlite3.converters, "RAW", lambda data: [data])
+    pair.remote.executescript("CREATE TABLE r (v RAW); INSERT INTO r VALUES (CAST(x'ff' AS TEXT))")
+    db = pair.connect(detect_types=sqlite3.PARSE_DECLTYPES)
+    db.create_function("here", 0, lambda: calls.append(1) or 1)
+    calls = []
+
+    cursor = db.execute(f"{NUMBERS} SELECT v, iif(i = 2400, v, here()) FROM n CROSS JOIN r")
+
+    assert len(calls) < 2400 - 1
+    assert cursor.fetchmany(2399) == [([b"\xff"], 1)] * 2399
+    with pytest.raises(dbapi.OperationalError, match="UTF-8"):
+        cursor.fetchone()
+
+
 @pytest.mark.parametrize("closed", ["cursor", "connection"])
 def test_close_ends_a_half_read_query(pair, closed):
     cursor = pair.until_local(lambda: pair.local.execute(f"{NUMBERS} SELECT i FROM n, t"))
