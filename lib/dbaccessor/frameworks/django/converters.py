@@ -1,7 +1,7 @@
 """Spares the ORM's queries the cost of sqlite3's converters, which only raw SQL needs.
 
-The converters need each column's declared type, which takes another query and prevents streaming. The ORM converts
-the values of its own fields anyway.
+The converters need each column's declared type, which takes another query, and they process every row in Python. The
+ORM converts the values of its own fields anyway.
 """
 
 from __future__ import annotations
@@ -9,11 +9,14 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from django.db.models.expressions import RawSQL
 
 from dbaccessor import dbapi
+
+# A many-to-many `prefetch_related` selects its keys with `extra`, under names with this prefix, and converts them.
+_PREFETCH_PREFIX: Final = "_prefetch_related_val_"
 
 
 @functools.cache
@@ -21,7 +24,8 @@ def adapt_compiler(compiler: Any) -> Any:
     """Return a subclass of a query compiler, whose statements skip the converters unless they select raw SQL."""
 
     def execute_sql(self: Any, *arguments: Any, **options: Any) -> Any:
-        has_raw_sql = self.query.extra or any(isinstance(value, RawSQL) for value in self.query.annotations.values())
+        has_extra = any(not name.startswith(_PREFETCH_PREFIX) for name in self.query.extra)
+        has_raw_sql = has_extra or any(isinstance(value, RawSQL) for value in self.query.annotations.values())
         wrapper = self.connection
         skipped_before = wrapper.skips_converters
         try:

@@ -98,6 +98,32 @@ conversion.find_converter = None  # The ORM's own queries must not need it.
 assert list(first.values_list("day", "clock", "done").iterator()) == [(moment.date(), moment.time(), True)]
 Event.objects.create()
 """
+PREFETCH = """
+import datetime
+from dbaccessor.dbapi import conversion
+
+class Tag(models.Model):
+    class Meta:
+        app_label = "app"
+
+class Day(models.Model):
+    day = models.DateField(primary_key=True)
+    tags = models.ManyToManyField(Tag, related_name="days")
+    class Meta:
+        app_label = "app"
+
+# The reverse relation is only found in an installed application.
+django.apps.apps.app_configs["app"] = config = django.apps.AppConfig("app", json)
+config.apps, config.models = django.apps.apps, django.apps.apps.all_models["app"]
+django.apps.apps.clear_cache()
+with connection.schema_editor() as editor:
+    editor.create_model(Tag)
+    editor.create_model(Day)
+Day.objects.create(day=datetime.date(2026, 1, 2)).tags.create(pk=7)
+
+conversion.find_converter = None
+assert [tag.pk for tag in Day.objects.prefetch_related("tags").get().tags.all()] == [7]
+"""
 LIKE_SQLITE3 = """
 options.update(like_sqlite3=True, transaction_mode=None)
 other = connection.Database.connect(**json.loads(sys.argv[1]), autocommit=True)
@@ -204,6 +230,7 @@ assert ask("SELECT * FROM app_note") == [(1, 1, "5%", 0)]
         pytest.param(ATTRIBUTES, id="the connection has the attributes of Django's own, such as transaction_mode"),
         pytest.param(FEATURES_WHILE_LOCKED, id="no feature depends on the write lock"),
         pytest.param(RAW_DATES, id="raw SQL returns dates as with a file, at no cost to the ORM"),
+        pytest.param(PREFETCH, id="a many-to-many prefetch is not raw SQL"),
         pytest.param(LIKE_SQLITE3, id="with like_sqlite3, a block reads from a snapshot"),
         pytest.param(LOST_IN_INNER_BLOCK, id="a block fails if the cleanup of an inner one loses the transaction"),
         pytest.param(LARGE_TABLE, id="a large table gains a field in place, and is never copied in vain"),
