@@ -7,11 +7,12 @@ would skip a temporary trigger.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
-from dbaccessor.sql import tokens
+from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.tokens import Token
 
@@ -21,6 +22,7 @@ HIDDEN_QUERY: Final = (
     " JOIN main.sqlite_schema AS m ON t.tbl_name = m.name COLLATE NOCASE"
     " WHERE t.type <> 'index' AND m.type IN ('table', 'view')"
 )
+_DROP_TRIGGER: Final = re.compile(r"DROP TRIGGER( IF EXISTS)?( TEMP \.)?")
 
 # Each is a row of HIDDEN_QUERY, with the name in upper case.
 Names = frozenset[tuple[str, str]]
@@ -45,21 +47,31 @@ class TemporaryNames:
             if kind == "trigger" and statement.counts_rows:
                 raise NotSupportedError(
                     f"{LIFETIME}, so this write would skip {shown}: create the trigger in each transaction, or"
-                    f" execute DROP TRIGGER IF EXISTS temp.{shown}"
+                    f" execute DROP TRIGGER {shown}"
                 )
 
-    def note_drop(self, statement: Statement) -> None:
-        """Record a successful DROP."""
+    def redirect_drop(self, statement: Statement) -> Statement:
+        """Make the DROP of an expired trigger succeed, and spare a permanent one of the same name, as SQLite would."""
+        if not self._expired or statement.verb != "DROP":
+            return statement
+        *head, name = tokens.split(statement.sql)
+        is_trigger = _DROP_TRIGGER.fullmatch(" ".join(token.text.upper() for token in head))
+        if not is_trigger or ("trigger", name.text.upper()) not in self._expired:
+            return statement
+        return statements.read(f"DROP TRIGGER IF EXISTS temp.{statement.sql[name.start : name.end]}")
+
+    def note_drop(self, statement: Statement) -> Names:
+        """Record a successful DROP, and return the names that it has freed."""
         sql_tokens = tokens.split(statement.sql)
-        name = sql_tokens[-1].text.upper()
-        schema = sql_tokens[-3].text.upper() if sql_tokens[-2].text == "." else ""
-        if sql_tokens[1].is_word("TRIGGER") and schema != "MAIN":
-            self._expired -= {("trigger", name)}
-        elif sql_tokens[1].is_word("TABLE", "VIEW") and schema == "TEMP":
-            self._expired -= {("table", name)}
+        if sql_tokens[-2].text != "." or sql_tokens[-3].text.upper() != "TEMP":
+            return frozenset()
+        kind = {"TRIGGER": "trigger", "TABLE": "table", "VIEW": "table"}.get(sql_tokens[1].text, "")
+        freed = self._expired & {(kind, sql_tokens[-1].text.upper())}
+        self._expired -= freed
+        return freed
 
     def expire(self, names: Names) -> None:
-        """Record the objects that were present when a transaction committed."""
+        """Record objects that were present when a transaction committed, or whose DROP was rolled back."""
         self._expired |= names
 
 

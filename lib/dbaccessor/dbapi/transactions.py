@@ -83,6 +83,8 @@ class _Record:
     """The permanent tables and views that its temporary ones hide, and its temporary triggers on permanent tables."""
     committed_names: temporary_names.Names = frozenset()
     """What `hidden_names` was when sqlite3 would last have committed."""
+    freed_names: temporary_names.Names = frozenset()
+    """The objects of earlier transactions that it has dropped. A rollback would bring them back in SQLite."""
 
 
 class Transactions:
@@ -146,6 +148,7 @@ class Transactions:
     def protect_shadowed_tables(self) -> None:
         """Protect the tables that are hidden now, even if the transaction is rolled back (`temporary_names`)."""
         self._record.committed_names = self._record.hidden_names
+        self._record.freed_names = frozenset()
 
     def commit(self) -> None:
         """Commit the transaction. If that fails, later commits fail too, until a rollback or new work.
@@ -168,6 +171,7 @@ class Transactions:
             record.commit_error = None if self._session.transaction.is_open else copy
             raise
         record.commit_error = None
+        record.freed_names = frozenset()
         self.note_ended()
 
     def check_last_commit(self) -> None:
@@ -199,7 +203,7 @@ class Transactions:
         transaction = self._session.transaction
         if not transaction.is_open and transaction is not self._last_ended:
             self.settings.end_transaction()
-            self._temporary_names.expire(self._record.committed_names)
+            self._temporary_names.expire(self._record.committed_names | self._record.freed_names)
             self._last_ended = transaction
 
     def wait_for(self, request: Callable[..., _T], *arguments: object) -> _T:
@@ -221,7 +225,7 @@ class Transactions:
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a statement in the open transaction, or on its own if there is none."""
         transaction = self._session.transaction
-        statement = statement.with_rowid if statement.is_upsert else statement
+        statement = statement.with_rowid if statement.is_upsert else self._temporary_names.redirect_drop(statement)
         self.check_temporary_names(statement)
         if statement.kind is Kind.WRITE:
             self._check_write(statement)
@@ -307,7 +311,11 @@ class Transactions:
         record = self._record
         record.has_temporary |= statement.verb == "CREATE" and statement.temporary
         if statement.verb == "DROP":
-            self._temporary_names.note_drop(statement)
+            freed_names = self._temporary_names.note_drop(statement)
+            if self.is_open:
+                record.freed_names |= freed_names
+        elif statement.verb == "ROLLBACK":  # The savepoint may be older than the DROP.
+            self._temporary_names.expire(record.freed_names)
         if self.is_open and record.has_temporary:
             hidden = self.wait_for(self._session.run, statements.read(temporary_names.HIDDEN_QUERY), ())
             record.hidden_names = frozenset((kind, name.upper()) for kind, name in hidden.returned)

@@ -157,6 +157,33 @@ def test_no_write_skips_a_temporary_trigger_that_sqlite_would_still_have(db):
     assert db.execute("SELECT name FROM t ORDER BY id").fetchall() == [("A",), ("c",)]
 
 
+@pytest.mark.parametrize("drop", ["shout", 'temp."Shout"', "IF EXISTS [shout]"])
+@pytest.mark.parametrize("has_permanent", [False, True])
+def test_a_temporary_trigger_can_be_dropped_after_its_transaction(same, drop, has_permanent):
+    def story(db):
+        trigger = "TRIGGER shout AFTER INSERT ON n BEGIN UPDATE n SET a = a || '{}'; END"
+        db.execute("CREATE TABLE n (a)")
+        if has_permanent:
+            db.execute(f"CREATE {trigger.format('!')}")
+        db.executescript(f"BEGIN; CREATE TEMP {trigger.format('?')}; COMMIT")
+        db.executescript(f"BEGIN; DROP TRIGGER {drop}; COMMIT; INSERT INTO n VALUES ('a')")
+        yield db.execute("SELECT a FROM n").fetchall()
+
+    same(story, isolation_level=None)
+
+
+@pytest.mark.parametrize("end", ["ROLLBACK", "ROLLBACK TO a; COMMIT"])
+def test_a_rollback_undoes_the_drop_of_a_temporary_trigger(db, end):
+    db.executescript("BEGIN; CREATE TEMP TRIGGER g AFTER INSERT ON t BEGIN SELECT 1; END; COMMIT")
+
+    db.executescript(f"BEGIN; SAVEPOINT a; DROP TRIGGER g; {end}")
+
+    with pytest.raises(dbapi.NotSupportedError, match="would skip g"):
+        db.execute(INSERT, ["a"])
+    db.execute("DROP TRIGGER g")
+    assert db.execute(INSERT, ["a"]).rowcount == 1
+
+
 @pytest.mark.parametrize(
     "end", ["DROP TABLE t; COMMIT", "COMMIT; DROP TABLE IF EXISTS temp.t", "ROLLBACK TO a; COMMIT", "ROLLBACK"]
 )
