@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import itertools
-import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -17,7 +16,6 @@ from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.tokens import Token
 
-_CALL: Final = re.compile(r"\b(last_insert_rowid|changes|total_changes)\s*\(", re.IGNORECASE)
 _HAS_ROWID: Final = "SELECT 1 FROM pragma_table_list(?) WHERE type <> 'view' AND NOT wr"
 
 Query = Callable[[str, str], Rows]
@@ -112,30 +110,26 @@ class CounterCalls(rewriting.Rewrite):
         self._is_known_to_leader = is_known_to_leader
 
     def applies_to(self, sql: str) -> bool:
-        return _CALL.search(sql) is not None
+        return bool(statements.read(sql).called_counters)
 
     def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:
         statement = statements.read(sql)
-        if not statement.called_counters:
-            return
         if statement.verb == "CREATE":
             raise NotSupportedError("CREATE TABLE AS cannot read the connection's counters: pass the value instead")
         values = self._read()
         for counter in sorted(statement.called_counters):
             if isinstance(reason := values[counter], str):
                 raise NotSupportedError(counters.describe_unavailable(counter, reason))
-        for name, opening, closing in zip(found, found[1:], found[2:], strict=False):
-            if name.is_word(*values) and rewriting.is_sign(opening, "(") and rewriting.is_sign(closing, ")"):
-                if (value := values[name.text]) is None:
-                    if not self._is_known_to_leader():
-                        raise NotSupportedError(
-                            f"{name.text.lower()}() is not available after this write: use RETURNING"
-                        )
-                elif name.text == counters.ROWID and _continues_after_insert(statement, found):
-                    # The node's value is 0 until this transaction has inserted a row.
-                    yield Edit(name.start, closing.end, f"coalesce(nullif(last_insert_rowid(), 0), {value})")
-                else:
-                    yield Edit(name.start, closing.end, f"(/*{name.text}*/0 + {value})")
+        for name, closing in counters.calls(found):
+            counter = name.text.upper()
+            if (value := values[counter]) is None:
+                if not self._is_known_to_leader():
+                    raise NotSupportedError(f"{counter.lower()}() is not available after this write: use RETURNING")
+            elif counter == counters.ROWID and _continues_after_insert(statement, found):
+                # The node's value is 0 until this transaction has inserted a row.
+                yield Edit(name.start, closing.end, f"coalesce(nullif(last_insert_rowid(), 0), {value})")
+            else:
+                yield Edit(name.start, closing.end, f"(/*{counter}*/0 + {value})")
 
 
 def _continues_after_insert(statement: Statement, sql_tokens: Sequence[Token]) -> bool:

@@ -7,7 +7,8 @@ reports after an insert into a WITHOUT ROWID table.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import itertools
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from dbaccessor.sql.internal_tables import MARKS
@@ -40,14 +41,17 @@ UNSET_REASONS: Final = {
 
 def called_by(tokens: Sequence[Token]) -> frozenset[str]:
     """Return the counters that the statement's own text reads when it runs."""
-    if _is_stored(tokens):
-        return frozenset()
-    names = (
-        name.text.upper()
-        for name, opening, closing in zip(tokens, tokens[1:], tokens[2:], strict=False)
-        if opening.text == "(" and closing.text == ")"
-    )
-    return frozenset(names).intersection(UNSET_REASONS)
+    return frozenset() if _is_stored(tokens) else frozenset(name.text.upper() for name, _ in calls(tokens))
+
+
+def calls(tokens: Sequence[Token]) -> Iterator[tuple[Token, Token]]:
+    """Yield the name and the closing parenthesis of each call of a counter. The name may be quoted."""
+    for at, (name, opening) in enumerate(itertools.pairwise(tokens)):
+        if opening.text == "(" and name.text.upper() in UNSET_REASONS:
+            # SQLite also accepts f(*), f(ALL) and f(DISTINCT) as calls without arguments.
+            rest = [token for token in tokens[at + 2 : at + 4] if token.text not in ("*", "ALL", "DISTINCT")]
+            if rest and (rest[0].kind, rest[0].text) == ("other", ")"):
+                yield name, rest[0]
 
 
 def describe_unavailable(counter: str, reason: str) -> str:

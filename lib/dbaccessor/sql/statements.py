@@ -321,13 +321,13 @@ def _check_hidden_writes(tokens: Sequence[Token]) -> None:
         if token.kind not in ("word", "quoted"):
             continue
         is_call = token.text.upper() in _FORBIDDEN_FUNCTIONS and after is not None and after.text == "("
-        if _PRAGMA_TABLE.fullmatch(token.text) or (is_call and not _is_table_name(tokens, at)):
+        if _PRAGMA_TABLE.fullmatch(token.text) or (is_call and not is_table_name(tokens, at)):
             raise errors.Refused(
                 f"{token.text.lower()} is not supported here; if it is only a string, pass it as a parameter"
             )
 
 
-def _is_table_name(tokens: Sequence[Token], at: int) -> bool:
+def is_table_name(tokens: Sequence[Token], at: int) -> bool:
     """Return whether SQLite's grammar rules out a function call at this position."""
     before = tokens[at - 1]
     if before.is_word("ON"):

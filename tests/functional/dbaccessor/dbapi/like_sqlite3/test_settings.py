@@ -155,6 +155,15 @@ def test_case_sensitive_like_never_changes_what_an_index_holds(db, connect):
         other.execute("PRAGMA case_sensitive_like = ON")
 
 
+def test_case_sensitive_like_rejects_a_quoted_call_but_not_a_table_named_like(db):
+    db.execute("PRAGMA case_sensitive_like = ON")
+    db.executescript('CREATE TABLE "like" (a); CREATE INDEX i ON "like" (a); INSERT INTO "like" (a) VALUES (1)')
+
+    for sql in ("""SELECT "like"('a', 'A')""", "CREATE VIEW v AS SELECT [Like] /**/ ('a', name) FROM t"):
+        with pytest.raises(dbapi.NotSupportedError, match="GLOB"):
+            db.execute(sql)
+
+
 def test_an_open_comment_may_end_a_statement(db):
     db.execute(f"{INSERT}; /*", ("a",))
 

@@ -144,6 +144,17 @@ def test_rowids_and_counts_are_never_those_of_another_connection(db, connect):
         assert db.execute("SELECT last_insert_rowid(), total_changes()").fetchall() == [(6, 2)]
 
 
+def test_every_spelling_of_a_counter_reads_the_connections_own(db, connect):
+    db.execute("INSERT INTO t VALUES (5, 'a')")
+    connect(autocommit=True).execute("INSERT INTO t VALUES (8, 'b'), (9, 'c')")
+    spellings = ('"{}"()', "[{}] ( )", "`{}`()", "{}/**/()", "{}(-- c\n)", "{}(*)", "{}(ALL)")
+
+    for counter, value in (("changes", 1), ("total_changes", 1), ("last_insert_rowid", 5)):
+        for call in (spelling.format(counter) for spelling in spellings):
+            cursor = db.execute(f"SELECT {call}")
+            assert (cursor.description[0][0], cursor.scalar()) == (call, value)
+
+
 @pytest.mark.parametrize("level", [None, ""])
 def test_last_insert_rowid_follows_the_rows_of_its_own_statement(same, level):
     def story(db):
