@@ -36,7 +36,7 @@ def test_a_local_read_sees_each_write_of_another_machine(three, pair, answers, m
         assert [pair.value(), pair.value()] == [n, n]
 
     assert len(answers) >= 10
-    assert three.status(three.follower)["local-reads"] == {"on": True, "reason": "", "lasting": False}
+    assert three.status(three.follower)["local-reads"] == {"on": True, "reason": "", "lasting": False, "code": ""}
 
 
 def test_idle_reader_releases_its_connection_to_the_leader(three, pair):
