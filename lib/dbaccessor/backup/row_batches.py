@@ -6,7 +6,6 @@ must come from a connection whose `text_factory` is `bytearray`.
 
 from __future__ import annotations
 
-import itertools
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
@@ -17,7 +16,7 @@ from dbaccessor.sql.values import WORD, encode_text
 
 _MAX_BYTES: Final = 1 << 20
 _LONG_PARAMETERS: Final = 1  # The request schema that allows more than 255 parameters.
-_TYPE_CODES: Final = {int: 1, float: 2, bytearray: 3, bytes: 4, type(None): 5}
+_INTEGER, _FLOAT, _TEXT, _BLOB, _NULL = range(1, 6)
 # Text ends with at least one NUL. A blob is only padded to a word.
 _TEXT_ENDS: Final = tuple(bytes(WORD - length) for length in range(WORD))
 _pack_integer: Final = struct.Struct("<q").pack
@@ -30,52 +29,53 @@ def encode(table: str, columns: str, rows: Iterable[_Row], max_rows: int) -> Ite
     """Yield each request and its number of rows. `table` and `columns` are SQL. Raises Refused for an oversized row."""
     # OR ABORT overrides a constraint's ON CONFLICT clause, which could silently drop a row.
     head = f"INSERT OR ABORT INTO {table} ({columns}) VALUES "
-    batch: list[_Row] = []
     marks: list[str] = []
+    codes = bytearray()
     data = bytearray()
     plain_marks = ""
     for row in rows:
         row_marks = plain_marks = plain_marks or ",".join("?" * len(row))
-        if (encoded := _encode_row(row)) is None:
+        code_count, size = len(codes), len(data)
+        if not _append_row(row, codes, data):
+            del codes[code_count:], data[size:]
             row_marks = ",".join("CAST(? AS TEXT)" if type(value) is bytearray else "?" for value in row)
-            row = [bytes(value) if type(value) is bytearray else value for value in row]
-            encoded = _encode_row(row)
-            assert encoded is not None
-        if batch and (len(batch) == max_rows or len(data) + len(encoded) > _MAX_BYTES):
-            yield _request(table, head, batch, marks, data), len(batch)
-            batch, marks, data = [], [], bytearray()
-        batch.append(row)
+            _append_row([bytes(value) if type(value) is bytearray else value for value in row], codes, data)
+        if marks and (len(marks) == max_rows or len(data) > _MAX_BYTES):
+            yield _request(table, head, marks, codes[:code_count], data[:size]), len(marks)
+            marks, codes, data = [], codes[code_count:], data[size:]
         marks.append(row_marks)
-        data += encoded
-    if batch:
-        yield _request(table, head, batch, marks, data), len(batch)
+    if marks:
+        yield _request(table, head, marks, codes, data), len(marks)
 
 
-def _encode_row(row: _Row) -> bytearray | None:
-    """Return the row's values, or None if it has text with a NUL, which the protocol can only carry as a blob."""
-    data = bytearray()
+def _append_row(row: _Row, codes: bytearray, data: bytearray) -> bool:
+    """Append the row's types and values. Return False at text with a NUL, which the protocol carries only as a blob."""
     for value in row:
         kind = type(value)
         if kind is int:
+            codes.append(_INTEGER)
             data += _pack_integer(value)
         elif kind is bytearray:
             if 0 in value:
-                return None
+                return False
+            codes.append(_TEXT)
             data += value
             data += _TEXT_ENDS[len(value) % WORD]
         elif kind is float:
+            codes.append(_FLOAT)
             data += _pack_float(value)
         elif value is None:
+            codes.append(_NULL)
             data += _TEXT_ENDS[0]
         else:
+            codes.append(_BLOB)
             data += _pack_integer(len(value))
             data += value
             data += bytes(-len(value) % WORD)
-    return data
+    return True
 
 
-def _request(table: str, head: str, rows: Sequence[_Row], marks: Sequence[str], data: bytearray) -> bytes:
-    codes = bytes(map(_TYPE_CODES.__getitem__, map(type, itertools.chain.from_iterable(rows))))
+def _request(table: str, head: str, marks: Sequence[str], codes: bytearray, data: bytearray) -> bytes:
     types = len(codes).to_bytes(4, "little") + codes
     start = bytes(WORD) + encode_text(f"{head}({'),('.join(marks)})") + types + bytes(-len(types) % WORD)
     if (size := len(start) + len(data)) > wire.MAX_BODY_BYTES:
