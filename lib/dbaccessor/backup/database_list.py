@@ -18,7 +18,7 @@ from typing import Any, cast
 
 from dbaccessor import errors
 from dbaccessor.backup import archive
-from dbaccessor.client.aio import namespaces, schema
+from dbaccessor.client.aio import namespaces, reservations, schema
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.dqlite.protocol.results import Rows
 from dbaccessor.dqlite.protocol.wire import Parameters
@@ -57,6 +57,15 @@ def missing(controller: Path, saved: Collection[str]) -> tuple[str, ...]:
             return ()
         rows = database.execute("SELECT namespace FROM namespace_list ORDER BY namespace").fetchall()
     return tuple(str(name) for (name,) in rows if name not in saved)
+
+
+def import_warnings(controller: Path) -> list[str]:
+    """Return a warning for each import that was unfinished. The backup has its reservation, but none of its content."""
+    with closing(archive.open_database(controller)) as database:
+        if not database.execute(f"PRAGMA table_info({reservations.TABLE})").fetchall():
+            return []
+        query = f"SELECT namespace FROM {reservations.TABLE} EXCEPT SELECT namespace FROM namespace_list"
+        return [f"in this backup, {reservations.unfinished(name)}" for (name,) in database.execute(query)]
 
 
 def unlist_missing(files: Mapping[str, Path]) -> tuple[str, ...]:

@@ -16,10 +16,9 @@ from typing import Final, TypeVar
 from dbaccessor import errors
 from dbaccessor.backup.loading import Source
 from dbaccessor.client import retry
-from dbaccessor.client.aio import namespaces, reservations, schema, shrinking
+from dbaccessor.client.aio import namespaces, reservations, schema
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
-from dbaccessor.sql import internal_tables
 
 _STEP_SECONDS: Final = 120.0
 _ABANDON_SECONDS: Final = 30.0
@@ -44,17 +43,19 @@ class Import:
     async def run(self, source: Source) -> None:
         """Load the database and publish it. After a refusal or a cancellation, free its name and its pages again.
 
-        If the cluster is unavailable, the name stays reserved, so that no program starts on an empty database.
+        If that fails, or the cluster is unavailable, the name stays reserved, so that no program starts on an empty
+        or partial database.
         """
         try:
             await self._run(CONTROLLER, self._reserve)
             await self._empty()
+            # Whoever cancels the import from now on finds this incarnation in the content, and so stops the loading.
+            await self._run(CONTROLLER, self._require_reserved, read_only=True)
             await source.load(self._databases.connector, self._name, self._incarnation)
             await self._run(CONTROLLER, self._publish)
         except (errors.Refused, asyncio.CancelledError) as error:
             if not isinstance(error, errors.LATER):
-                with contextlib.suppress(errors.DbAccessorError, TimeoutError):
-                    await asyncio.wait_for(self._abandon(), _ABANDON_SECONDS)
+                await self._abandon()
             raise
 
     async def _reserve(self, tx: Transaction) -> None:
@@ -88,31 +89,13 @@ class Import:
             await reservations.release(tx, self._name, self._incarnation)
 
     async def _abandon(self) -> None:
-        # A commit that publishes the database may still be on its way. A new incarnation makes that one fail.
-        abandoned = self._incarnation
-        self._incarnation = secrets.token_hex(8)
-
-        async def revoke(tx: Transaction) -> bool:
-            if await reservations.holder(tx, self._name) not in (abandoned, self._incarnation):
-                return False
-            await reservations.take(tx, self._name, self._incarnation)
-            return True
-
-        async def clear(tx: Transaction) -> None:
-            if await namespaces.read_incarnation(tx) == self._incarnation:
-                await schema.empty(tx)
-
-        if await self._run(CONTROLLER, revoke):
-            with contextlib.suppress(errors.Refused):  # The content is someone else's.
-                await self._empty()
-                await self._run(self._name, clear)
-                await shrinking.shrink(self._databases.connector, self._name)
-            await self._run(CONTROLLER, lambda tx: reservations.release(tx, self._name, self._incarnation))
+        with contextlib.suppress(errors.DbAccessorError):
+            await self._databases.cancel_import(self._name, self._incarnation, deadline_seconds=_ABANDON_SECONDS)
 
     async def _require_reserved(self, tx: Transaction) -> None:
         await self._require_unlisted(tx)
         if await reservations.holder(tx, self._name) != self._incarnation:
-            raise errors.Refused(f"another import of {self._name} has replaced this one: wait for it to finish")
+            raise errors.Refused(f"this import of {self._name} was cancelled, or another one has replaced it")
 
     async def _require_unlisted(self, tx: Transaction) -> None:
         if (incarnation := await self._listed_incarnation(tx)) is not None:
@@ -126,8 +109,7 @@ class Import:
         """Return the content's incarnation, or "". Raises Refused for a client's tables in an unlisted database."""
         if incarnation := await namespaces.read_incarnation(tx):
             return incarnation
-        entries = await tx.query("SELECT sql FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'")
-        if not all(internal_tables.is_own(str(sql)) for (sql,) in entries.rows):
+        if await namespaces.has_user_objects(tx):
             raise self._exists("it is not listed, but has tables")
         return ""
 

@@ -1,7 +1,8 @@
 """Loads a backup's database or a SQLite file into a new database on the running cluster, while the others serve.
 
-Each step is a transaction that also increments a counter in the database's `user_version`. A step whose outcome is
-unknown, for example after a leader change, can therefore be retried and still takes effect exactly once.
+Each step is a transaction that also increments a counter. A step whose outcome is unknown, for example after a leader
+change, can therefore be retried and still takes effect exactly once. The counter is the rowid of the fence table's only
+row, which starts at 1, has no other meaning, and disappears with the content.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.sql.internal_tables import FENCE
 
 _STEP_SECONDS: Final = 60.0
-# This query fails once the database has been deleted, because deletion drops the fence table.
-_STEP_COUNT_QUERY: Final = f"SELECT user_version, incarnation FROM pragma_user_version, {FENCE}"
+_STEP_COUNT_QUERY: Final = f"SELECT rowid - 1, incarnation FROM {FENCE}"
+_COUNT_STEP: Final = f"UPDATE {FENCE} SET rowid = rowid + 1"
 _RETRYABLE: Final = (errors.NotReady, errors.NotLeader, errors.Indefinite)
 
 
@@ -59,7 +60,6 @@ class Source:
                 await target.apply(step, count)
                 self.rows += step.rows
                 count += 1
-            await target.apply(Step(f"PRAGMA user_version = {self._dump.user_version:d}"), None)
 
 
 @contextlib.asynccontextmanager
@@ -115,30 +115,37 @@ class _Target:
             self._connection.close()
             self._connection = None
 
-    async def apply(self, step: Step, count: int | None) -> None:
-        """Commit `step`, which follows `count` earlier steps, exactly once. If `count` is None, it may be repeated."""
+    async def apply(self, step: Step, count: int) -> None:
+        """Commit `step`, which follows `count` earlier steps, exactly once."""
         deadline = asyncio.get_running_loop().time() + _STEP_SECONDS
         await retry.Retries(deadline, retry_on=_RETRYABLE).run(self._attempt, step, count, deadline)
 
-    async def _attempt(self, step: Step, count: int | None, deadline: float) -> None:
+    async def _attempt(self, step: Step, count: int, deadline: float) -> None:
         try:
             connection = await self._connect(deadline)
             await connection.execute("BEGIN IMMEDIATE", deadline_seconds=retry.left(deadline))
-            state = await connection.query(_STEP_COUNT_QUERY, deadline_seconds=retry.left(deadline))
-            committed, incarnation = state.one()
+            committed, incarnation = await self._read_fence(connection, deadline)
             if self._incarnation not in (None, incarnation):
                 raise errors.Refused(f"another import or a program has taken over the database {self._name}")
-            if count is None:
+            if committed == count:
                 await _send(connection, step, deadline)
-            elif committed == count:
-                await _send(connection, step, deadline)
-                await _send(connection, Step(f"PRAGMA user_version = {count + 1}"), deadline)
             elif committed != count + 1:  # A former leader may not know yet that it was replaced.
                 raise errors.NotReady(f"{self._name} has committed {committed} loading steps, expected {count}")
             await connection.execute("COMMIT", deadline_seconds=retry.left(deadline))
         except errors.DbAccessorError:
             self.close()
             raise
+
+    async def _read_fence(self, connection: Connection, deadline: float) -> tuple[int, str]:
+        """Return the number of committed steps, and the incarnation."""
+        try:
+            result = await connection.query(_STEP_COUNT_QUERY, deadline_seconds=retry.left(deadline))
+        except errors.Refused as error:
+            if "no such table" in str(error):
+                raise errors.Refused(f"loading {self._name} was cancelled, or the database was deleted") from error
+            raise
+        count, incarnation = result.one()
+        return count, incarnation
 
     async def _connect(self, deadline: float) -> Connection:
         if self._connection is None:
@@ -149,9 +156,9 @@ class _Target:
 
 
 async def _send(connection: Connection, step: Step, deadline: float) -> None:
+    for sql in (_COUNT_STEP, *step.statements):
+        await connection.execute(sql, deadline_seconds=retry.left(deadline))
     if step.request:
         async with connection.conversation(retry.left(deadline), changes=False):
             connection.send(step.request)
             connection.expect(await connection.receive(), wire.Result, changes=False)
-    else:
-        await connection.execute(step.sql, deadline_seconds=retry.left(deadline))

@@ -11,7 +11,15 @@ from pathlib import Path
 
 import msgspec
 
-from dbaccessor.backup import archive, checking, reindexing, removed_databases, source_check, sqlite_files
+from dbaccessor.backup import (
+    archive,
+    checking,
+    database_list,
+    reindexing,
+    removed_databases,
+    source_check,
+    sqlite_files,
+)
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import comparison, force_new_cluster
@@ -94,7 +102,8 @@ def restore(
                 for failure in reindexing.for_members(name, path)
             ]
             too_large = size_limits.database_warning(name, path.stat().st_size)
-            for warning in filter(None, (too_large, *sqlite_files.feature_warnings(name, path), *stale)):
+            imports = database_list.import_warnings(path) if name == CONTROLLER else ()
+            for warning in filter(None, (too_large, *sqlite_files.feature_warnings(name, path), *stale, *imports)):
                 warnings.append(warning)
                 progress(warning)
         shown.set("writing the data")

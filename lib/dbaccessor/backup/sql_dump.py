@@ -1,7 +1,8 @@
 """Generates the SQL that recreates a database file on a running cluster, in small transactions.
 
 Rowids, AUTOINCREMENT counters and the indexes of virtual tables are preserved. Triggers are created last, so that none
-of them fires. The caller must disable foreign keys.
+of them fires. After every step, `dbaccessor.client.aio.schema.empty` can still drop everything. The caller must disable
+foreign keys.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, row_batches
-from dbaccessor.sql import internal_tables
+from dbaccessor.backup import archive, changed_values, member_sqlite, row_batches
+from dbaccessor.sql import internal_tables, shadow_tables
 from dbaccessor.sql.parameters import MAX_PARAMETERS
 from dbaccessor.sql.tokens import quoted
 
@@ -26,13 +27,18 @@ _MAX_ENTRIES: Final = 4000
 _MAX_LATE_INDEX_BYTES: Final = 64 << 20
 # The new database has its own incarnation and its own commit marks.
 _NOT_COPIED: Final = (internal_tables.FENCE, internal_tables.MARKS)
+# Only SQLite can create `sqlite_sequence`, and that table outlives the last one with AUTOINCREMENT.
+_CREATE_SEQUENCES: Final = (
+    "CREATE TABLE schema_loading (id INTEGER PRIMARY KEY AUTOINCREMENT)",
+    "DROP TABLE schema_loading",
+)
 
 
 @dataclass(frozen=True)
 class Step:
-    """One statement, for one transaction: either `sql`, or an encoded `request` that inserts `rows` rows."""
+    """One transaction: the `statements`, followed by an encoded `request` that inserts `rows` rows, if there is one."""
 
-    sql: str = ""
+    statements: tuple[str, ...] = ()
     request: bytes = b""
     rows: int = 0
     table: str = ""
@@ -49,14 +55,17 @@ class _Entry:
 
 
 class Dump:
-    """A verified database file, which may be deleted once it is open. Use it from a single thread, and close it."""
+    """A verified database file, which may be deleted once it is open. Use it from a single thread, and close it.
+
+    Raises Refused if the file cannot be copied exactly.
+    """
 
     def __init__(self, file: Path) -> None:
+        _check(file)
         self._file_bytes = file.stat().st_size
         self._source = archive.open_database(file)
         query = "SELECT type, name, tbl_name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid"
         self._entries = [_Entry(*row) for row in self._source.execute(query)]
-        (self.user_version,) = self._source.execute("PRAGMA user_version").fetchone()
         self._source.text_factory = bytearray
 
     def close(self) -> None:
@@ -72,49 +81,42 @@ class Dump:
         return count
 
     def steps(self) -> Iterator[Step]:
-        """Yield the steps that copy everything but `user_version`. Raises Refused if Python's SQLite cannot read it."""
-        try:
+        """Yield the steps that copy everything. Raises Refused if Python's SQLite cannot read the file."""
+        with _reading():
             yield from self._steps()
-        except sqlite3.Error as error:
-            raise errors.Refused(f"the database to load cannot be read: {archive.explained(error)}") from error
 
     def _steps(self) -> Iterator[Step]:
+        names = {entry.name for entry in self._entries}
         tables = [entry for entry in self._entries if entry.kind == "table" and _is_copied(entry)]
         virtual = [table for table in tables if table.sql.startswith("CREATE VIRTUAL")]
-        # A virtual table creates its own shadow tables, whose names are prefixed with its name.
-        prefixes = tuple(f"{table.name}_" for table in virtual)
-        ordinary = [table for table in tables if table not in virtual]
-        for table in ordinary:
-            if not table.name.startswith(prefixes):
+        shadow_names = {name.lower() for table in virtual for name in shadow_tables.names(table.name, table.sql)}
+        shadows = [table for table in tables if table.name.lower() in shadow_names and table not in virtual]
+        if "sqlite_sequence" in names:
+            yield Step(_CREATE_SEQUENCES)
+        for table in tables:
+            if table not in virtual and table not in shadows:
                 yield from self._table_steps(table)
-        # A full-text index may take its columns from a view.
-        yield from (Step(entry.sql) for entry in self._entries if entry.kind == "view")
-        yield from (Step(table.sql) for table in virtual)
-        for table in ordinary:
-            if table.name.startswith(prefixes):
-                yield from self._table_steps(table)
-        yield from (Step(entry.sql) for entry in self._entries if entry.kind == "trigger")
-        yield from self._sqlite_table_steps()
-        (application_id,) = self._source.execute("PRAGMA application_id").fetchone()
-        yield Step(f"PRAGMA application_id = {application_id:d}")
+        # A full-text index may take its columns from a table or a view.
+        yield from (Step((entry.sql,)) for entry in self._entries if entry.kind == "view")
+        yield from (Step((table.sql,)) for table in virtual)
+        for table in shadows:
+            yield from self._table_steps(table)
+        yield from (Step((entry.sql,)) for entry in self._entries if entry.kind == "trigger")
+        if "sqlite_sequence" in names:
+            yield from self._row_steps("sqlite_sequence")
+        if "sqlite_stat1" in names:
+            yield Step(("ANALYZE sqlite_schema",))  # This only creates the table.
+            yield from self._row_steps("sqlite_stat1")
+        header = self._source.execute("SELECT * FROM pragma_user_version, pragma_application_id").fetchone()
+        yield Step((f"PRAGMA user_version = {header[0]:d}", f"PRAGMA application_id = {header[1]:d}"))
 
     def _table_steps(self, table: _Entry) -> Iterator[Step]:
         indexes = [entry for entry in self._entries if entry.kind == "index" and entry.table == table.name]
         early = [index for index in indexes if self._index_bytes(index) > _MAX_LATE_INDEX_BYTES]
-        yield Step(table.sql.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS", 1), table=table.name)
-        yield Step(f"DELETE FROM {quoted(table.name)}")
-        yield from (Step(index.sql, table=table.name) for index in early)
+        yield Step((table.sql.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS", 1),), table=table.name)
+        yield from (Step((index.sql,), table=table.name) for index in early)
         yield from self._row_steps(table.name, late_indexes=len(indexes) - len(early))
-        yield from (Step(index.sql, table=table.name) for index in indexes if index not in early)
-
-    def _sqlite_table_steps(self) -> Iterator[Step]:
-        names = {entry.name for entry in self._entries}
-        if "sqlite_sequence" in names and self._source.execute("SELECT 1 FROM sqlite_sequence").fetchone():
-            yield Step("DELETE FROM sqlite_sequence")
-            yield from self._row_steps("sqlite_sequence")
-        if "sqlite_stat1" in names:
-            yield Step("ANALYZE sqlite_schema")  # This only creates the table.
-            yield from self._row_steps("sqlite_stat1")
+        yield from (Step((index.sql,), table=table.name) for index in indexes if index not in early)
 
     def _index_bytes(self, index: _Entry) -> int:
         if self._file_bytes > _MAX_LATE_INDEX_BYTES:
@@ -124,6 +126,7 @@ class Dump:
         return self._file_bytes
 
     def _row_steps(self, table: str, late_indexes: int = 0) -> Iterator[Step]:
+        """Yield the steps that replace the table's rows."""
         columns = self._columns(table)
         max_rows = MAX_PARAMETERS // len(columns)
         (indexes,) = self._source.execute("SELECT count(*) FROM pragma_index_list(?)", (table,)).fetchone()
@@ -131,11 +134,14 @@ class Dump:
             max_rows = max(1, min(max_rows, _MAX_ENTRIES // (indexes - late_indexes)))
         column_list = ", ".join(columns)
         rows = self._source.execute(f"SELECT {column_list} FROM {quoted(table)} NOT INDEXED")
-        for request, count in row_batches.encode(quoted(table), column_list, rows, max_rows):
+        batches = row_batches.encode(quoted(table), column_list, rows, max_rows)
+        # A virtual table cannot be opened, or even dropped, without the first rows of its shadow tables.
+        yield Step((f"DELETE FROM {quoted(table)}",), *next(batches, (b"", 0)), table=table)
+        for request, count in batches:
             yield Step(request=request, rows=count, table=table)
 
     def _columns(self, table: str) -> list[str]:
-        """Return the columns to copy, as SQL: the rowid if the table has one, and all that are not generated."""
+        """Return the columns to copy, as SQL: all that are not generated, and the rowid unless one of them is it."""
         table_info = self._source.execute("SELECT name, hidden FROM pragma_table_xinfo(?)", (table,)).fetchall()
         if not table_info:
             raise errors.Refused(
@@ -143,6 +149,11 @@ class Dump:
                 " backup instead"
             )
         columns = [quoted(name.decode()) for name, hidden in table_info if not hidden]
+        # Only a primary key that is the rowid has no index.
+        has_key = self._source.execute("SELECT 1 FROM pragma_table_info(?) WHERE pk", (table,)).fetchall()
+        key_index = self._source.execute("SELECT 1 FROM pragma_index_list(?) WHERE origin = 'pk'", (table,)).fetchall()
+        if has_key and not key_index:
+            return columns
         names = {name.decode().lower() for name, _ in table_info}
         for rowid in ("rowid", "_rowid_", "oid"):
             if rowid not in names:
@@ -150,6 +161,26 @@ class Dump:
                     self._source.execute(f"SELECT {rowid} FROM {quoted(table)} LIMIT 0")
                     return [rowid, *columns]
         return columns
+
+
+def _check(file: Path) -> None:
+    with _reading(), member_sqlite.connect(file) as database:
+        # A copy of a virtual table that cannot be opened could never be dropped.
+        for (table,) in database.query("SELECT name FROM sqlite_schema WHERE type = 'table' AND NOT rootpage"):
+            database.query(f"PRAGMA table_info({quoted(table)})")
+        if change := changed_values.find(database):
+            raise errors.Refused(
+                f"a running cluster cannot load an exact copy, because {change}: correct those values, or stop every"
+                " member and replace all data, with `dbaccessor import --put-aside` or by restoring the whole backup"
+            )
+
+
+@contextlib.contextmanager
+def _reading() -> Iterator[None]:
+    try:
+        yield
+    except sqlite3.Error as error:
+        raise errors.Refused(f"the database to load cannot be read: {archive.explained(error)}") from error
 
 
 def _is_copied(table: _Entry) -> bool:

@@ -86,6 +86,8 @@ def _execute(options: argparse.Namespace) -> int:
             backups.back_up(directory, options.file)
         case "export":
             backups.export(directory, options.file, options.database)
+        case "cancel-import":
+            print(imports.cancel(directory, options.database))
         case "restore":
             print(restores.restore(directory, options.file, _target(options)))
         case _:

@@ -98,6 +98,8 @@ def make_parser() -> argparse.ArgumentParser:
         " --put-aside."
     )
     import_command = add("import", text, "the SQLite file")
+    text = "Give up an unfinished import into a running cluster. This deletes what it has loaded, and frees the name."
+    cancel_import = add("cancel-import", text)
     _add_member_commands(add)
     import_command.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
     restore.add_argument(
@@ -109,7 +111,7 @@ def make_parser() -> argparse.ArgumentParser:
         command.add_argument(
             "--format", choices=("text", "json"), default="text", help="the output format; default: text"
         )
-    for command in (shell, export, import_command):
+    for command in (shell, export, import_command, cancel_import):
         command.add_argument(
             "--database",
             "--namespace",

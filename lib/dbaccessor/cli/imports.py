@@ -1,10 +1,14 @@
-"""The `dbaccessor import` command, which adds a database to a running cluster, or replaces a stopped one's data."""
+"""The `dbaccessor import` and `cancel-import` commands.
+
+An import adds a database to a running cluster, or replaces a stopped one's data.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 from collections import defaultdict
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +22,7 @@ from dbaccessor.client import retry
 from dbaccessor.client.aio import namespaces
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import Databases
+from dbaccessor.client.connectors import Connector
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.standalone.program import creation
 from dbaccessor.state import directory_lock, reading
@@ -40,6 +45,19 @@ def import_file(directory: Path, file: Path, database: str, cluster: str | None,
                 " start the member; to replace all databases, stop every member and add --put-aside"
             )
     return restores.replace_with_file(directory, file, database, cluster, target)
+
+
+def cancel(directory: Path, database: str) -> str:
+    """Give up an unfinished import into a running cluster, and return a summary."""
+    namespaces.check_name(database)
+
+    async def cancel_import() -> bool:
+        with _open_databases(backups.make_connector(directory)) as databases:
+            return await databases.cancel_import(database)
+
+    if not asyncio.run(cancel_import()):
+        raise errors.Refused(f"there is no unfinished import of the database {database}, so nothing was changed")
+    return f"cancelled the import of the database {database}, and deleted what it had loaded"
 
 
 def _check_file(file: Path) -> None:
@@ -77,12 +95,18 @@ async def _load(directory: Path, file: Path, database: str, indicator: Progress)
     deadline = asyncio.get_running_loop().time() + _LEADER_SECONDS
     members = len(configuration.db_bind_addresses)
     await retry.Retries(deadline).run(creation.require_voters, connector, members, deadline)
-    with (
-        contextlib.closing(AsyncLeaderCheck(connector)) as confirmer,
-        contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
-    ):
+    with _open_databases(connector) as databases:
         attempt = importing.Import(databases, database)
         await attempt.check()
         indicator.set("checking the file")
         async with loading.open_source(open_dump, indicator) as source:
             await attempt.run(source)
+
+
+@contextlib.contextmanager
+def _open_databases(connector: Connector) -> Iterator[Databases]:
+    with (
+        contextlib.closing(AsyncLeaderCheck(connector)) as confirmer,
+        contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
+    ):
+        yield databases

@@ -15,7 +15,7 @@ from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.rewriting import NOTHING, Edit
 from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import tokens
+from dbaccessor.sql import shadow_tables, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.tokens import Token, quoted
 from dbaccessor.sql.values import Value
@@ -26,10 +26,6 @@ _VIRTUAL_TABLE: Final = re.compile(
     rf" VALUES \( 'table' , {_TEXT} , {_TEXT} , 0 , (?='CREATE VIRTUAL TABLE ){_TEXT} \)(?: ;)?"
 )
 _SEQUENCE: Final = "CREATE TABLE IF NOT EXISTS sqlite_sequence ( name , seq )"
-# FTS3, FTS4, FTS5 and R*Tree store their rows in tables with these suffixes.
-_SHADOWS: Final = (
-    *("config", "content", "data", "docsize", "idx", "node", "parent", "rowid", "segdir", "segments", "stat"),
-)
 _TABLES: Final = "SELECT name FROM sqlite_schema WHERE type = 'table'"
 # Matches ANALYZE samples. Few SQLite builds support them, and they only affect query planning.
 _SAMPLES: Final = re.compile(r'\s*INSERT INTO "?sqlite_stat[34]"? VALUES')
@@ -132,12 +128,12 @@ def _load(sql: str, run: Callable[[str], Rows]) -> bool:
 
 def _create_virtual_table(name: str, create_sql: str, run: Callable[[str], Rows]) -> None:
     """Create the table, but leave its shadow tables to the dump, which fills them before or after this statement."""
-    shadow_tables = {f"{name}_{suffix}" for suffix in _SHADOWS}
-    loaded_tables = shadow_tables & {table for (table,) in run(_TABLES)}
+    shadow_names = {f"{name}_{suffix}" for suffixes in shadow_tables.SUFFIXES.values() for suffix in suffixes}
+    loaded_tables = shadow_names & {table for (table,) in run(_TABLES)}
     for table in loaded_tables:
         run(f"ALTER TABLE {quoted(table)} RENAME TO {quoted(f'{table} loading')}")
     run(create_sql)
-    for table in shadow_tables & {table for (table,) in run(_TABLES)}:
+    for table in shadow_names & {table for (table,) in run(_TABLES)}:
         run(f"{'DROP TABLE' if table in loaded_tables else 'DELETE FROM'} {quoted(table)}")
     for table in loaded_tables:
         run(f"ALTER TABLE {quoted(f'{table} loading')} RENAME TO {quoted(table)}")

@@ -19,6 +19,11 @@ CREATE TRIGGER logged AFTER INSERT ON child BEGIN INSERT INTO log VALUES (new.id
 CREATE VIRTUAL TABLE words USING fts5(name, content=parent, content_rowid=id);
 CREATE VIRTUAL TABLE old_words USING fts4(content=names);
 CREATE VIRTUAL TABLE boxes USING rtree(id, low, high);
+CREATE TABLE old_words_source (id INTEGER PRIMARY KEY DESC, a);
+CREATE TABLE notes_content (a);
+CREATE VIRTUAL TABLE notes USING fts4(content=notes_content);
+CREATE VIRTUAL TABLE sources USING fts4(content=old_words_source);
+INSERT INTO old_words_source (rowid, id, a) VALUES (7, 3, 'x');
 INSERT INTO parent VALUES (5, 'quick fox'), (9, 'é');
 INSERT INTO child VALUES (1, 5, NULL), (2, 404, 1.5), (70, 9, '2026-01-01');
 DELETE FROM child WHERE id = 70;

@@ -157,7 +157,7 @@ class Databases:
             if await self._look_up(name, deadline) == patches_hash:
                 return ()
             if (row := await _run_idempotent(self.unlisted(CONTROLLER), insert, deadline)) is None:
-                raise reservations.unfinished(name)
+                raise errors.NotReady(reservations.unfinished(name))
             incarnation, lowest_version = row
             deferred = await self._build(name, incarnation, patches, lowest_version, deadline)
             if not deferred:
@@ -186,10 +186,16 @@ class Databases:
             if not rows.rows:
                 raise errors.NotReady(f"{name} was deleted concurrently")
             incarnation, complete = rows.one()
+            stored_id = ""
             try:
                 stored_id = await self._stored_incarnation(name, deadline)
                 if not stored_id or (stored_id != incarnation and complete == CREATING):
                     await self._build(name, incarnation, (), 0, deadline)
+            except errors.Refused as error:
+                if stored_id:  # No program may start on that content.
+                    problem = f"{name} still has the content of a deleted database or an unfinished import"
+                    raise errors.NotReady(f"{problem}, which cannot be removed: {error}") from error
+                raise
             finally:
                 self._close_unlisted(name)
 
@@ -231,7 +237,8 @@ class Databases:
     async def delete(self, name: str, *, deadline_seconds: float = 30) -> None:
         """Delete the database's row, content and pages, in that order. Idempotent. Raises Refused for "controller".
 
-        If this process is killed or the deadline passes, the next call completes the deletion.
+        This also cancels an unfinished import. If this process is killed or the deadline passes, the next call
+        completes the deletion.
         """
         check_name(name)
         deadline = asyncio.get_running_loop().time() + deadline_seconds
@@ -243,10 +250,45 @@ class Databases:
                 await _run_idempotent(self.unlisted(CONTROLLER), lambda tx: tx.execute(delete_sql, row), deadline)
                 for content_id in dict.fromkeys((stored_id, incarnation)):
                     await self._clear(name, content_id, deadline)
-            elif orphan_id := await self._orphaned_incarnation(name, deadline):
-                await self._clear(name, orphan_id, deadline)
+            else:
+                await self._clear_unlisted(name, deadline)
             self.forget(name)
             await self._free_pages(name, deadline)
+
+    async def cancel_import(self, name: str, incarnation: str | None = None, *, deadline_seconds: float = 30) -> bool:
+        """Stop an unfinished import, delete its content and free the name. Return False if there is no such import.
+
+        With `incarnation`, cancel only that import. A listed database is never changed.
+        """
+        deadline = asyncio.get_running_loop().time() + deadline_seconds
+        if is_cancelled := await self._cancel_import(name, incarnation, deadline):
+            await self._free_pages(name, deadline)
+        return is_cancelled
+
+    async def _cancel_import(self, name: str, incarnation: str | None, deadline: float) -> bool:
+        controller = self.unlisted(CONTROLLER)
+        own_id = secrets.token_hex(8)
+
+        async def revoke(tx: Transaction) -> bool:
+            """Take the reservation over, so that the import can no longer publish the database."""
+            holder = await reservations.holder(tx, name)
+            if not await reservations.is_reserved(tx, name) or (incarnation and holder not in (incarnation, own_id)):
+                return False
+            await reservations.take(tx, name, own_id)
+            return True
+
+        async def is_still_own(tx: Transaction) -> bool:
+            return await reservations.is_reserved(tx, name) and await reservations.holder(tx, name) == own_id
+
+        if not await _run_idempotent(controller, revoke, deadline):
+            return False
+        # Unlike a read, a write transaction waits for a commit that is still on its way.
+        stored_id = await _run_idempotent(self.unlisted(name), read_incarnation, deadline)
+        is_own = await controller.run(is_still_own, read_only=True, deadline_seconds=retry.left(deadline))
+        if is_own:  # Otherwise, the content may be that of a later import.
+            await self._clear(name, stored_id, deadline)
+        await _run_idempotent(controller, lambda tx: reservations.release(tx, name, own_id), deadline)
+        return True
 
     async def _free_pages(self, name: str, deadline: float) -> None:
         if not await shrinking.shrink(self.connector, name, deadline_seconds=retry.left(deadline) / 2):
@@ -275,23 +317,26 @@ class Databases:
     async def _stored_incarnation(self, name: str, deadline: float) -> str:
         return await self.unlisted(name).run(read_incarnation, read_only=True, deadline_seconds=retry.left(deadline))
 
-    async def _orphaned_incarnation(self, name: str, deadline: float) -> str:
-        """Return the incarnation of a database that has content but no row in `namespace_list`, or else "".
+    async def _clear_unlisted(self, name: str, deadline: float) -> None:
+        """Delete content that has no row in `namespace_list`.
 
-        `create` writes the row before the content. So if content has no row, a deletion was interrupted, unless an
-        import has reserved the name, in which case this raises NotReady.
+        `create` writes the row before the content. So if content has no row, a deletion was interrupted, or an import
+        has not finished.
         """
         stored_id = await self._stored_incarnation(name, deadline)
-        is_reserved = functools.partial(reservations.is_reserved, name=name)
-        if await self.unlisted(CONTROLLER).run(is_reserved, read_only=True, deadline_seconds=retry.left(deadline)):
-            raise reservations.unfinished(name)
-        return stored_id if stored_id and await self._listed_incarnation(name, deadline) is None else ""
+        # After this, an import that wrote `stored_id` has either published the database or never will.
+        is_cancelled = await self._cancel_import(name, None, deadline)
+        if not is_cancelled and stored_id and await self._listed_incarnation(name, deadline) is None:
+            await self._clear(name, stored_id, deadline)
 
     async def _clear(self, name: str, incarnation: str, deadline: float) -> None:
-        """Delete the content of the database if the content still belongs to this incarnation."""
+        """Delete the content of the database if the content still belongs to this incarnation.
+
+        With "", delete only internal tables, which any write transaction creates.
+        """
 
         async def clear(tx: Transaction) -> None:
-            if await read_incarnation(tx) == incarnation:
+            if await read_incarnation(tx) == incarnation and (incarnation or not await has_user_objects(tx)):
                 await schema.empty(tx)
 
         await _run_idempotent(self.unlisted(name), clear, deadline, foreign_keys=False)
@@ -372,6 +417,12 @@ async def read_incarnation(tx: Transaction) -> str:
         raise internal_tables.taken(FENCE)
     rows = (await tx.query(f"SELECT incarnation FROM {FENCE}")).rows if definition else ()
     return str(rows[0][0]) if rows else ""
+
+
+async def has_user_objects(tx: Transaction) -> bool:
+    """Return whether the schema has anything other than our internal tables."""
+    entries = await tx.query("SELECT sql FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'")
+    return not all(internal_tables.is_own(str(sql)) for (sql,) in entries.rows)
 
 
 async def _inspect(tx: Transaction) -> tuple[str, frozenset[int]]:

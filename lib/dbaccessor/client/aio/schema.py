@@ -208,8 +208,10 @@ async def empty(tx: Transaction) -> None:
     # Do not overwrite the freed pages, or the transaction would be as large as the database. A leader of an earlier
     # version does that by default, and a caller may have asked for it on this connection.
     await tx.query("PRAGMA secure_delete = OFF")
-    # Drop virtual tables before ordinary ones, because dropping one also drops the tables that hold its data.
-    for kind, condition in (("TRIGGER", ""), ("VIEW", ""), ("TABLE", "AND sql LIKE 'CREATE VIRTUAL%'"), ("TABLE", "")):
+    # Dropping a virtual table also drops the tables that hold its data. It must be opened for that, which may need a
+    # view, an ordinary table or an older virtual table.
+    is_virtual = "AND sql LIKE 'CREATE VIRTUAL%' ORDER BY rowid DESC"
+    for kind, condition in (("TRIGGER", ""), ("TABLE", is_virtual), ("VIEW", ""), ("TABLE", "")):
         objects = await tx.query(
             "SELECT name FROM sqlite_schema WHERE type = ? AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' " + condition,
             (kind.lower(),),
@@ -218,5 +220,7 @@ async def empty(tx: Transaction) -> None:
             await tx.execute(f"DROP {kind} {quoted(str(name))}")
     for (name,) in (await tx.query("SELECT name FROM sqlite_schema WHERE name GLOB 'sqlite_stat[1-4]'")).rows:
         await tx.execute(f"DROP TABLE {name}")
+    if await definition(tx, "sqlite_sequence"):  # It cannot be dropped, and may have rows that belong to no table.
+        await tx.execute("DELETE FROM sqlite_sequence")
     for pragma in ("user_version", "application_id"):
         await tx.execute(f"PRAGMA {pragma} = 0")

@@ -19,9 +19,11 @@ from dbaccessor import dbapi, errors
 from dbaccessor.backup import archive, importing, loading, sqlite_files
 from dbaccessor.backup.sql_dump import Dump
 from dbaccessor.cli import entry_point
+from dbaccessor.client.aio import namespaces, schema
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.epoch import Epoch
+from dbaccessor.standalone.program import creation
 from message_facts import has_facts, with_facts
 from samples import foreign_indexes, loaded_content
 
@@ -30,6 +32,16 @@ PRAGMA user_version = 7;
 CREATE TABLE item (n UNIQUE, content);
 WITH RECURSIVE c(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM c LIMIT {rows})
 INSERT INTO item SELECT n, randomblob(1000) FROM c;
+"""
+# Virtual tables that need their shadow tables, a view or another virtual table in order to be dropped.
+VIRTUAL = """
+CREATE VIEW numbers AS SELECT n FROM item;
+CREATE VIRTUAL TABLE words USING fts5(a);
+CREATE VIRTUAL TABLE boxes USING rtree(id, low, high);
+CREATE VIRTUAL TABLE over_view USING fts4(content=numbers);
+CREATE VIRTUAL TABLE over_words USING fts4(content=words);
+INSERT INTO words VALUES ('quick fox');
+INSERT INTO boxes VALUES (1, 2, 3);
 """
 SUMMARY = "SELECT count(*), (SELECT * FROM pragma_user_version) FROM item"
 MANIFEST = archive.Manifest(
@@ -102,8 +114,29 @@ def test_indexes_are_computed_by_the_members(on_one_node, tmp_path):
     on_one_node(play)
 
 
-def test_import_killed_at_any_commit_shows_all_or_nothing_and_can_be_repeated(on_one_node, tmp_path):
-    file = write(tmp_path / "source", ITEMS.format(rows=1500))
+def test_content_can_be_dropped_after_every_step(on_one_node, tmp_path, monkeypatch):
+    real = loading._Target.apply
+
+    async def drop_and_roll_back(tx):
+        await schema.empty(tx)
+        raise LookupError
+
+    async def play(_, databases):
+        async def apply(target, step, count):
+            await real(target, step, count)
+            databases.forget("new")  # A new connection has to open each virtual table again.
+            with pytest.raises(LookupError):
+                await databases.unlisted("new").run(drop_and_roll_back, foreign_keys=False)
+
+        monkeypatch.setattr(loading._Target, "apply", apply)
+        await add(databases, write(tmp_path / "source", ITEMS.format(rows=1) + VIRTUAL))
+
+    on_one_node(play)
+
+
+@pytest.mark.parametrize("more", ["", pytest.param(VIRTUAL, marks=pytest.mark.long)], ids=["plain", "virtual tables"])
+def test_import_killed_at_any_commit_shows_all_or_nothing_and_can_be_repeated(on_one_node, tmp_path, more):
+    file = write(tmp_path / "source", ITEMS.format(rows=1500) + more)
 
     async def play(accessor, databases):
         for number in itertools.count(1):
@@ -115,12 +148,13 @@ def test_import_killed_at_any_commit_shows_all_or_nothing_and_can_be_repeated(on
                     await databases.database(name).scalar(SUMMARY)
                 assert name not in await saved_names(accessor, tmp_path / f"{name}.tar")
                 if await databases.unlisted(name).scalar("SELECT count(*) FROM sqlite_schema"):
-                    for change in (databases.create, databases.delete):
-                        with pytest.raises(errors.NotReady, match=with_facts("import", name, "repeat")):
-                            await change(name)
+                    with pytest.raises(errors.NotReady, match=with_facts("import", name, "repeat", "cancel-import")):
+                        await databases.create(name)
+                databases.forget(name)  # A new connection has to open each virtual table again.
                 await add(databases, file, name)
             await databases.create(name)
             assert (await databases.database(name).read(SUMMARY)).one() == (1500, 7)
+            assert not more or await databases.database(name).scalar("SELECT count(*) FROM words('fox'), boxes") == 1
             await databases.delete(name)
             if not was_killed:
                 break
@@ -145,6 +179,112 @@ def test_cancelled_import_leaves_everything_or_a_free_name(on_one_node, tmp_path
                 assert await databases.database(name).scalar("PRAGMA user_version") == 0
 
     on_one_node(play)
+
+
+async def kill_while_loading(databases, file):
+    real = loading._Target.apply
+
+    async def apply(target, step, count):
+        await real(target, step, count)
+        if step.rows:
+            raise asyncio.CancelledError
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(asyncio.CancelledError):
+        patch.setattr(loading._Target, "apply", apply)
+        await add(databases, file, is_killed=True)
+    assert await databases.unlisted("new").scalar("SELECT count(*) FROM item")
+
+
+def test_deletion_gives_up_a_killed_import_even_if_it_is_interrupted(on_one_node, tmp_path):
+    file = write(tmp_path / "source", ITEMS.format(rows=3000))
+
+    async def play(_, databases):
+        for number in itertools.count(1):
+            await kill_while_loading(databases, file)
+            if not await is_interrupted(databases.delete("new"), number):
+                break
+            await wait_for_commits(databases, "new")
+            if await databases.unlisted("new").run(namespaces.has_user_objects, read_only=True):
+                with pytest.raises(errors.NotReady, match="import"):
+                    await databases.create("new")
+        assert await databases.unlisted("new").scalar("PRAGMA page_count") == 1
+        await databases.create("new")
+
+    on_one_node(play)
+
+
+@pytest.mark.parametrize("call", range(2, 11))
+def test_a_running_import_that_is_cancelled_leaves_no_rows(on_one_node, tmp_path, monkeypatch, call):
+    file = write(tmp_path / "source", ITEMS.format(rows=1500))
+
+    async def play(_, databases):
+        calls = itertools.count(1)
+
+        def cancelled_first(method):
+            async def changed(*words, **named):
+                if next(calls) == call:
+                    assert await databases.cancel_import("new")
+                return await method(*words, **named)
+
+            return changed
+
+        monkeypatch.setattr(loading._Target, "apply", cancelled_first(loading._Target.apply))
+        monkeypatch.setattr(importing.Import, "_run", cancelled_first(importing.Import._run))
+        with pytest.raises(errors.Refused, match="cancelled"):
+            await add(databases, file)
+        assert not await databases.unlisted("new").scalar("SELECT count(*) FROM sqlite_schema WHERE name = 'item'")
+
+    on_one_node(play)
+
+
+def test_no_program_starts_on_content_that_cannot_be_removed(on_one_node, tmp_path, monkeypatch):
+    file = write(tmp_path / "source", ITEMS.format(rows=3000))
+
+    async def refuse(_):
+        raise errors.Refused("vtable constructor failed")
+
+    async def play(_, databases):
+        async def start_program():
+            await creation.attempt(databases.connector, databases, "new", 1, asyncio.get_running_loop().time() + 30)
+
+        await kill_while_loading(databases, file)
+        assert await databases.unlisted("new").scalar("PRAGMA user_version") == 0
+        monkeypatch.setattr(schema, "empty", refuse)
+        with pytest.raises(errors.Refused, match="vtable"):
+            await add(databases, file)
+        with pytest.raises(errors.NotReady, match="has not finished"):
+            await start_program()
+
+        # A program that knows nothing of reservations lists the database.
+        sql = "INSERT INTO namespace_list (namespace, incarnation, complete) VALUES ('new', 'other', 'creating')"
+        await databases.database("controller").execute(sql)
+        with pytest.raises(errors.NotReady, match="cannot be removed"):
+            await start_program()
+
+    on_one_node(play)
+
+
+def test_restore_reports_an_unfinished_import_and_a_command_gives_it_up(on_one_node, tmp_path, capsys, monkeypatch):
+    def run(*words):
+        status = entry_point.main([words[0], str(tmp_path / "data"), *map(str, words[1:])])
+        return status, "".join(capsys.readouterr())
+
+    async def play(accessor, databases):
+        await databases.create("main")
+        await kill_while_loading(databases, write(tmp_path / "source", ITEMS.format(rows=3000)))
+        await accessor.backup(tmp_path / "during.tar")
+
+    on_one_node(play)
+    status, said = run("restore", tmp_path / "during.tar", "--member", "127.81.252.1", "--new-cluster")
+
+    assert (status, has_facts(said, "has not finished", "cancel-import --database new")) == (0, True), said
+    monkeypatch.setenv("DBACCESSOR_CLUSTER", "loopback")
+    with served_members.ready_member(tmp_path / "data", "127.81.252.1"):
+        assert run("cancel-import", "--database", "new")[0] == 0
+        for name in ("new", "main"):
+            status, said = run("cancel-import", "--database", name)
+            assert (status, has_facts(said, "no unfinished import", name)) == (1, True)
+        assert run("sql", "SELECT 1")[0] == 0
 
 
 @pytest.mark.parametrize("commit", [1, 2, 5, 7])
@@ -187,9 +327,9 @@ def test_tables_in_an_unlisted_database_are_kept(on_one_node, tmp_path):
 
 
 def test_a_row_that_cannot_be_loaded_fails_the_import_instead_of_being_dropped(on_one_node, tmp_path, monkeypatch):
-    schema = "CREATE TABLE t (a, b AS (round(a)) UNIQUE ON CONFLICT IGNORE)"
+    table = "CREATE TABLE t (a, b AS (round(a)) UNIQUE ON CONFLICT IGNORE)"
     files = {
-        "UNIQUE": foreign_indexes.write(tmp_path / "twice", schema),
+        "UNIQUE": foreign_indexes.write(tmp_path / "twice", table),
         'a row of "t"': write(tmp_path / "large", "CREATE TABLE t AS SELECT zeroblob(3000000) AS a"),
     }
     monkeypatch.setattr(wire, "MAX_BODY_BYTES", 2 << 20)
@@ -199,6 +339,66 @@ def test_a_row_that_cannot_be_loaded_fails_the_import_instead_of_being_dropped(o
             with pytest.raises(errors.Refused, match=reason):
                 await add(databases, file)
         assert await databases.names() == ("controller",)
+
+    on_one_node(play)
+
+
+def retyped(old, new, value):
+    """Return a script that changes the type of the column t.b without converting its value."""
+    return (
+        f"CREATE TABLE t (b {old}); INSERT INTO t VALUES ({value}); PRAGMA writable_schema = ON;"
+        f" UPDATE sqlite_schema SET sql = 'CREATE TABLE t (b {new})'"
+    )
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        retyped("TEXT", "INTEGER", "'007'"),
+        retyped("TEXT", "REAL", "'1.50'"),
+        retyped("", "VARCHAR(9)", "5"),
+        retyped("", "DECIMAL", "1.0"),
+        "CREATE TABLE t (a, v AS (a), b /* AS */ GENERATED ALWAYS AS (round(a)) STORED)",
+        "CREATE TABLE t (a, b TEXT AS (iif(round(a) = 1, 'x', 'X')) STORED COLLATE NOCASE)",
+    ],
+)
+def test_a_value_that_would_change_is_refused(tmp_path, script):
+    file = (foreign_indexes.write if "round" in script else write)(tmp_path / "source", script)
+
+    with pytest.raises(errors.Refused, match=with_facts("exact", "t.b", "--put-aside")):
+        Dump(file)
+
+
+def test_values_that_would_not_change_are_accepted(tmp_path):
+    types = ("", "TEXT", "INT", "REAL", "BLOB", "DATETIME", "FLOATING POINT")
+    template = "c{0} {1}, g{0} {1} AS (CAST(c0 AS TEXT)) STORED, h{0} {1} AS (c0) STORED"
+    columns = [template.format(number, kind) for number, kind in enumerate(types)]
+    values = ("NULL", "1", "1.0", "1.5", "'007'", "'1x'", "''", "x'31'", "9e999", "(1 << 63) * 1.0", "(1 << 62) + 1")
+    rows = ", ".join(f"({', '.join([value] * len(types))})" for value in values)
+
+    Dump(write(tmp_path / "source", f"CREATE TABLE t ({', '.join(columns)}); INSERT INTO t VALUES {rows}")).close()
+
+
+def test_a_virtual_table_that_could_never_be_dropped_is_refused(tmp_path):
+    file = write(tmp_path / "source", "CREATE VIRTUAL TABLE words USING fts5(a); DELETE FROM words_config")
+
+    with pytest.raises(errors.Refused, match="cannot be read"):
+        Dump(file)
+
+
+@pytest.mark.parametrize(
+    ("script", "sequences"),
+    [("DELETE FROM sqlite_sequence", []), ("DROP TABLE t; INSERT INTO sqlite_sequence VALUES ('t', 3)", [("t", 3)])],
+    ids=["emptied", "left over"],
+)
+def test_sequences_are_copied_as_they_are(on_one_node, tmp_path, script, sequences):
+    counted = "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (5)"
+
+    async def play(_, databases):
+        await add(databases, write(tmp_path / "source", f"{counted}; {script}"))
+        assert list((await databases.database("new").read("SELECT * FROM sqlite_sequence")).rows) == sequences
+        await databases.database("new").run(schema.empty, foreign_keys=False)
+        assert await databases.database("new").scalar("SELECT count(*) FROM sqlite_sequence") == 0
 
     on_one_node(play)
 

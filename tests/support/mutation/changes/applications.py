@@ -130,7 +130,16 @@ CHANGES = (
     Change(
         "a restore repeats a step that is committed",
         "dbaccessor.backup.loading:_Target.apply",
-        "lambda self, step, count: original(self, step, None)",
+        """
+async def changed(self, step, count):
+    deadline = asyncio.get_running_loop().time() + _STEP_SECONDS
+
+    async def attempt():
+        connection = await self._connect(deadline)
+        await self._attempt(step, (await connection.query(_STEP_COUNT_QUERY)).one()[0], deadline)
+
+    await retry.Retries(deadline, retry_on=_RETRYABLE).run(attempt)
+""",
         _UPKEEP + "test_a_step_whose_answer_is_lost_takes_effect_once",
     ),
     Change(

@@ -24,7 +24,19 @@ CHANGES = (
 async def changed(tx, name):
     return False
 """,
-        f"{_ONLINE}test_import_killed_at_any_commit_shows_all_or_nothing_and_can_be_repeated",
+        f"{_ONLINE}test_import_killed_at_any_commit_shows_all_or_nothing_and_can_be_repeated[plain]",
+    ),
+    Change(
+        "a cancelled import frees its name, but keeps its content",
+        "dbaccessor.client.aio.namespaces:Databases._clear",
+        "lambda self, name, incarnation, deadline: asyncio.sleep(0)",
+        f"{_ONLINE}test_deletion_gives_up_a_killed_import_even_if_it_is_interrupted",
+    ),
+    Change(
+        "an import changes the values of a generated column",
+        "dbaccessor.backup.changed_values:find",
+        "lambda database: None",
+        f"{_ONLINE}test_a_value_that_would_change_is_refused",
     ),
     Change(
         "an import keeps the index entries that another SQLite computed",
