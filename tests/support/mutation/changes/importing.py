@@ -33,6 +33,16 @@ async def changed(tx, name):
         f"{_ONLINE}test_deletion_gives_up_a_killed_import_even_if_it_is_interrupted",
     ),
     Change(
+        "an import commits an empty shadow table",
+        "dbaccessor.backup.sql_dump:Dump._row_steps",
+        """
+def changed(self, table, late_indexes=0):
+    yield Step((f"DELETE FROM {quoted(table)}",))
+    yield from original(self, table, late_indexes)
+""",
+        f"{_ONLINE}test_content_can_be_dropped_after_every_step",
+    ),
+    Change(
         "an import changes the values of a generated column",
         "dbaccessor.backup.changed_values:find",
         "lambda database: None",
