@@ -138,7 +138,7 @@ def test_a_script_and_executemany_are_committed_whole_or_not_at_all(play):
             await db.executemany(insert, [("d",), ("a",)])
         with pytest.raises(errors.ConstraintFailed):
             await db.executescript("DELETE FROM log; INSERT INTO t (name) VALUES ('a')")
-        with pytest.raises(errors.Refused, match="statement 2: ATTACH"):
+        with pytest.raises(errors.Refused, match="statement 2: .* ATTACH"):
             await db.executescript("DELETE FROM log; ATTACH 'x' AS y")
         assert await db.scalar("SELECT group_concat(name, '') FROM log") == "a;b;c;"
         assert await db.scalar("PRAGMA user_version") == 7
