@@ -34,13 +34,17 @@ class Form(NamedTuple):
 
 
 class Template:
-    """A write for which `can_batch` is true. `sql` is its text without a final semicolon or comment."""
+    """A write for which `can_batch` is true. `sql` is its text without a final semicolon or comment.
+
+    Writes with the same `workload` usually take similar time. All INSERTs that list their rows share one.
+    """
 
     def __init__(self, statement: Statement) -> None:
         sql_tokens = tokens.split(statement.sql)
         self.statement = statement.with_rowid if statement.is_upsert else statement
         self.sql = statement.sql[sql_tokens[0].start : sql_tokens[-1].end]
         self.form = _form(statement, sql_tokens)
+        self.workload = "" if self.form.text == statement.verb else self.form.text
         self.around_row = _around_row(statement, sql_tokens)
 
     def with_rows(self, count: int) -> str:

@@ -53,6 +53,6 @@ class Counters:
             result._rowid.is_read = True  # A replay must not insert a row instead.
             return dataclasses.replace(result, last_insert_id=None)
         if statement.verb in ("INSERT", "REPLACE") and result.rows_affected:
-            # The node reports 0 for row 0, but also for a table without rowids. The upserts of `executemany` have None.
+            # The node reports 0 for row 0, but also for a table without rowids.
             self._inserted = result if result._rowid.value else None
         return result

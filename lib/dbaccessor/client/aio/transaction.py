@@ -111,13 +111,14 @@ class Transaction:
 
     async def execute(self, sql: str, params: Parameters = ()) -> Result:
         """Run one write or savepoint statement."""
-        return await self._execute(sql, params, wants_rowid=True)
+        return await self._execute(sql, params, wants_own_rowid=True)
 
-    async def _execute(self, sql: str, params: Parameters, *, wants_rowid: bool) -> Result:
-        """Run one statement. With `wants_rowid`, an upsert costs an extra query."""
+    async def _execute(self, sql: str, params: Parameters, *, wants_own_rowid: bool) -> Result:
+        """Run one statement. With `wants_own_rowid`, an upsert costs an extra query."""
         async with self._lock:
             statement = self._check(sql, params)
-            statement = statement.with_own_rowid if wants_rowid and statement.is_upsert else statement
+            if statement.is_upsert:
+                statement = statement.with_own_rowid if wants_own_rowid else statement.with_rowid
             if statement.kind is Kind.READ:
                 raise errors.Refused(f"run {statement.verb} with query()")
             if self._read_only and statement.kind is Kind.WRITE:
@@ -145,7 +146,7 @@ class Transaction:
             raise errors.Refused("executemany() cannot return rows: use execute() for a statement with RETURNING")
         # After an error, a program may keep using its iterator, and would miss the rows that a batch had consumed.
         if self._read_only or not (isinstance(many, list | tuple) and writes.can_batch(statement)):
-            counts = [(await self._execute(sql, params, wants_rowid=False)).rows_affected for params in many]
+            counts = [(await self._execute(sql, params, wants_own_rowid=False)).rows_affected for params in many]
             return Result(None, sum(counts))
         template = writes.template_of(statement)
         batch = Batch(_BatchTarget(self))

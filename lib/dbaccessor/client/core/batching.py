@@ -9,6 +9,7 @@ import collections
 import dataclasses
 import functools
 import itertools
+import time
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
@@ -28,6 +29,8 @@ _MAX_ROWS: Final = 250  # For one INSERT.
 _MAX_VALUES: Final = 4000
 _MIN_JOINED: Final = 8
 _MAX_JOINED: Final = 64
+_MIN_BATCH_TO_JOIN: Final = 32  # In a smaller batch, joining saves less time than `_MAY_MISCOUNT` takes.
+_SLOW_WRITE_SECONDS: Final = series.JOINED_WRITE_SECONDS / 2
 _SHRINK_FACTOR: Final = 8
 # INSERTs of one row can be joined even if their tables differ, because the row count of each is known.
 _ONE_ROW: Final = "one row"
@@ -36,11 +39,18 @@ _OBJECTS: Final = (
     "WITH object AS (SELECT 'main' AS db, * FROM main.sqlite_schema UNION ALL SELECT 'temp', * FROM temp.sqlite_schema)"
 )
 # In a series, the writes after a failing one also run, and are then rolled back. None of them may end the transaction.
-_MAY_END_TRANSACTION: Final = "EXISTS (SELECT 1 FROM object WHERE sql LIKE '%rollback%')"
+_MAY_END_TRANSACTION: Final = """
+    EXISTS (
+        SELECT 1 FROM object WHERE sql LIKE '%rollback%' AND upper(sql) GLOB '*[^A-Z0-9_]ROLLBACK[^A-Z0-9_]*'
+            AND (type = 'trigger' OR sql LIKE '%conflict%rollback%' OR sql LIKE '%raise%rollback%'))
+"""
 # SQLite checks foreign keys at the end of a statement, so a later row of an INSERT could hide an earlier row's
-# violation. That needs a table that refers to itself, or else a trigger, or rows that overwrite others.
-_MAY_HIDE_VIOLATION: Final = """
-    EXISTS (SELECT 1 FROM pragma_foreign_key_list(:table) WHERE "table" = :table COLLATE NOCASE)
+# violation. That needs a table that refers to itself, or else a trigger, or rows that overwrite others, or a later
+# row whose own error ends the transaction.
+_MAY_HIDE_VIOLATION: Final = f"""
+    EXISTS (
+        SELECT 1 FROM pragma_foreign_key_list(:table)
+        WHERE "table" = :table COLLATE NOCASE OR :rolls_back OR {_MAY_END_TRANSACTION})
     OR EXISTS (SELECT 1 FROM object WHERE sql LIKE '%references%') AND EXISTS (
         SELECT 1 FROM object WHERE tbl_name = :table COLLATE NOCASE AND name NOT GLOB 'schema_change_*'
             AND (:deletes OR :updates OR type = 'trigger' OR sql LIKE '%conflict%replace%'))
@@ -118,13 +128,22 @@ class Batch:
         self._is_combinable = {}  # Other statements may have changed the schema.
         self._may_end_transaction = None
         self._flushed_count = len(writes)
+        # A series continues after a failure, so it must not reach a statement that may take much longer.
+        for _, similar_writes in itertools.groupby(writes, lambda write: write.template.workload):
+            await self._run_similar(list(similar_writes))
+
+    async def _run_similar(self, writes: Sequence[Write]) -> None:
         position = 0
         limit = len(writes)
+        is_fast = False
         while position < len(writes):
             part = writes[position : position + limit]
-            # The first write takes the write lock, and passes the connection's checks for all.
-            if position == 0 or len(part) < _MIN_WRITES:
+            # The first write takes the write lock, and passes the connection's checks for all. Slow writes continue
+            # to run alone, so that each has its own timeout.
+            if not is_fast or len(part) < _MIN_WRITES:
+                started_at = time.monotonic()
                 self.rows_affected += await self._target.run_alone(part[0])
+                is_fast = time.monotonic() - started_at < _SLOW_WRITE_SECONDS
                 position += 1
             elif count := await self._run_together(part):
                 position += count
@@ -147,8 +166,7 @@ class Batch:
 
     async def _run_series(self, writes: Sequence[Write]) -> int:
         groups = await self._plan(writes)
-        calls = [_combine(group) for group in groups]
-        results = await self._target.run_series(calls)
+        results = await self._target.run_series(series.take_fitting(map(_combine, groups)))
         self.rows_affected += sum(result.rows_affected for result in results)
         finished = list(zip(groups, results, strict=False))
         if self._report is not None:
@@ -200,6 +218,7 @@ class Batch:
                 "deletes": form.may_delete,
                 "updates": form.may_update,
                 "one_row": form.inserts_one_row,
+                "rolls_back": form.may_end_transaction,
                 "foreign_keys": self._target.foreign_keys,
             }
             query = _schema_query(self._obstacle_to_combining(template))
@@ -213,7 +232,8 @@ class Batch:
         if template.around_row:
             return _MAY_HIDE_VIOLATION if self._target.foreign_keys else "0"
         has_unknown_count = self._report is not None and not template.form.inserts_one_row
-        if has_unknown_count or self._target.stays_on_replica(self._flushed_count):
+        is_small = self._flushed_count < _MIN_BATCH_TO_JOIN
+        if is_small or has_unknown_count or self._target.stays_on_replica(self._flushed_count):
             return "1"
         return _MAY_MISCOUNT
 

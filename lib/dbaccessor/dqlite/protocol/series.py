@@ -7,7 +7,7 @@ back after a failure. The caller then looks for the write that fails (`dbaccesso
 from __future__ import annotations
 
 import itertools
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from dbaccessor import errors
@@ -24,6 +24,10 @@ if TYPE_CHECKING:  # A job imports this module through the DB-API, and has no co
 # The responses to this many requests fit in the socket buffers, so neither side blocks waiting for the other to read.
 MAX_REQUESTS: Final = 250
 JOINED_REQUESTS: Final = 4
+# What each joined write after the first adds to their shared timeout, at most.
+JOINED_WRITE_SECONDS: Final = 1.0
+# This much fits in the socket buffers. Sending more would wait for many writes, all within the timeout of one.
+_MAX_JOINED_BYTES: Final = 128 << 10
 
 _ROW: Final = "ha_controller_row"
 # A failure may end the transaction, and a later write would then autocommit. But the node stops a request at its first
@@ -73,57 +77,71 @@ def all_values(writes: Sequence[Write]) -> tuple[wire.Value, ...]:
     return tuple(itertools.chain.from_iterable([write.values for write in writes]))
 
 
+def take_fitting(calls: Iterable[Call]) -> list[Call]:
+    """Return the leading calls that one series can send, which include the first."""
+    fitting = []
+    joined_bytes = 0
+    for call in calls:
+        fitting.append(call)
+        joined_bytes += len(call.request) if isinstance(call, Joined) else 0
+        if joined_bytes > _MAX_JOINED_BYTES:
+            break
+    return fitting
+
+
 async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float) -> list[Result]:
     """Return the result of each call, or no results if one has failed and nothing was changed.
 
-    Each write may take `seconds`. After any exception, the transaction must be rolled back.
+    Each call may take `seconds`, and a joined one a little longer. After any exception, the transaction must be rolled
+    back.
     """
     requests = b"".join(
         call.request if isinstance(call, Joined) else _request(f"{_GUARD}; {call.sql}", call.params) for call in calls
     )
-    # Joined writes are slow only in sum, which is no reason to suspect them of having brought the leader down.
-    is_statement = not any(isinstance(call, Joined) for call in calls)
-    async with connection.conversation(seconds, changes=False, is_statement=is_statement):
+    failures: list[wire.Failure] = []
+    async with connection.conversation(seconds, changes=False, is_statement=True):
         try:
             connection.send(_request(_BEGIN) + _READ_ROWID + requests)
             connection.expect(await connection.receive(), wire.Result, changes=False)
             rowid = (await connection.read_rows()).scalar()
-            results, failure = await _read_results(connection, calls, seconds)
-            connection.send(
-                _request(_KEEP) if failure is None else _request(f"{_TAKE_BACK}; {_RESTORE_ROWID}", (rowid,))
-            )
+            results = await _read_results(connection, calls, seconds, failures)
+            connection.send(_request(f"{_TAKE_BACK}; {_RESTORE_ROWID}", (rowid,)) if failures else _request(_KEEP))
             final_response = await connection.receive()
-        except BaseException:
+        except BaseException as error:
             connection.close()  # Responses may still be pending.
+            if failures and connection.has_timed_out and isinstance(error, connection.failures):
+                # One at a time, the write that has timed out would never have run.
+                raise errors.from_failure(failures[0].code, failures[0].message, changes=False) from error
             raise
         if isinstance(final_response, wire.Failure):  # A write has ended the transaction.
-            connection.expect(failure or final_response, wire.Result, changes=False)
-    return results if failure is None else []
+            connection.expect(failures[-1] if failures else final_response, wire.Result, changes=False)
+    return [] if failures else results
 
 
 async def _read_results(
-    connection: BaseConnection, calls: Sequence[Call], seconds: float
-) -> tuple[list[Result], wire.Failure | None]:
-    """Return the results of the calls that have succeeded, and the last failure that is not the guard's."""
+    connection: BaseConnection, calls: Sequence[Call], seconds: float, failures: list[wire.Failure]
+) -> list[Result]:
+    """Return the results of the calls that succeed. Append each failure to `failures`, except for the guard's."""
     results = []
-    failure = None
     for call in calls:
         response = await (_read_joined(connection, call, seconds) if isinstance(call, Joined) else connection.receive())
         connection.note_progress(seconds)
         if not isinstance(response, wire.Failure) or errors.spoils_connection(response.code):
             results.append(Result.of(call.statement, connection.expect(response, wire.Result, changes=False)))
-        elif failure is None or _ROW not in response.message:
-            failure = response
-    return results, failure
+        elif not failures or _ROW not in response.message:
+            failures.append(response)
+    return results
 
 
 async def _read_joined(connection: BaseConnection, call: Joined, seconds: float) -> wire.Response:
     """Return the first failure among the call's responses, or else one response for all its writes."""
-    connection.note_progress(seconds * len(call.writes))
+    connection.note_progress(seconds + (len(call.writes) - 1) * min(seconds, JOINED_WRITE_SECONDS))
+    connection.awaits_joined_writes = True  # An exception closes the connection, so it need not reset this.
     guard_response = await connection.receive()
     total_before = (await connection.read_rows()).scalar()
     response = await connection.receive()
     total_after = (await connection.read_rows()).scalar()
+    connection.awaits_joined_writes = False
     if not isinstance(guard_response, wire.Result):
         return guard_response
     if not isinstance(response, wire.Result):

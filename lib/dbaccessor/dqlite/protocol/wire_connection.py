@@ -40,6 +40,7 @@ class WireConnection:
         self.usable = True  # Once it is False, it stays False.
         self.has_timed_out = False  # Whether the connection was closed because a request timed out.
         self.querying = False  # Whether the node may still have to send parts of a response.
+        self.awaits_joined_writes = False  # Whether the pending response is for many statements (`series.Joined`).
         self.asked_at = 0.0  # When the current request began.
         self.led_at = 0.0  # The last time at which the node is known to have been the leader.
         self.slow_log = SlowLog()
@@ -193,7 +194,9 @@ class _Conversation(NamedTuple):
         error_class = errors.Indefinite if self.changes else errors.NotReady
         # A frozen or partitioned leader does not confirm its leadership, so the wait for its successor is not counted.
         ran_seconds = self.connection.led_at - self.connection.asked_at
-        if self.is_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.connection.has_timed_out:
+        # Joined writes are slow only in sum, which is no reason to suspect them of having brought the leader down.
+        is_one_statement = self.is_statement and not self.connection.awaits_joined_writes
+        if is_one_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.connection.has_timed_out:
             return error_class(
                 f"{self.connection.explain(error)}; the statement had been running for {ran_seconds:.0f} s and may be"
                 " the cause, so it was not resent to the next leader: check it before retrying",

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import sqlite3
+import time
 
 import pytest
 
@@ -10,6 +11,8 @@ import dbaccessor
 from dbaccessor import dbapi, errors
 from dbaccessor.client.core import batching
 from dbaccessor.client.sync.connection import SyncConnection
+from dbaccessor.client.sync.stream import Disconnected
+from dbaccessor.dqlite.protocol import series, wire_connection
 from dbaccessor.dqlite.protocol.connection import Connection
 from injection import request_counts
 from injection.lost_requests import lose as lose
@@ -364,3 +367,145 @@ def test_asyncio_row_cannot_hide_the_foreign_key_violation_of_an_earlier_one(db,
 
     with pytest.raises(errors.ConstraintFailed):
         asyncio.run(story())
+
+
+@pytest.mark.parametrize(("verb", "clause"), [("INSERT OR ROLLBACK", ""), ("INSERT", "ON CONFLICT ROLLBACK")])
+def test_later_row_cannot_roll_back_the_rows_before_a_foreign_key_violation(db, empty, verb, clause):
+    rows = [(1, 1), (2, 1), (3, 99), (4, 1), (1, 1), (6, 1), (7, 1)]
+
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database, database.transaction() as tx:
+            with pytest.raises(errors.ConstraintFailed, match="FOREIGN KEY"):
+                await tx.executemany(f"{verb} INTO child VALUES (?, ?)", rows)
+
+    db.executescript(f"{TABLES} INSERT INTO a VALUES (1, 1); CREATE TABLE child (id UNIQUE {clause}, p REFERENCES a)")
+
+    asyncio.run(story())
+
+    assert db.execute("SELECT * FROM child").fetchall() == rows[:2]
+
+
+@pytest.mark.parametrize(
+    ("schema", "is_batched"),
+    [
+        ("CREATE TABLE other (rollback_of, state CHECK (state IN ('deploy', 'rollback')))", True),
+        ("CREATE TRIGGER other AFTER DELETE ON t BEGIN SELECT 1 AS rollback_of; END", True),
+        ("CREATE TABLE other (id UNIQUE on conflict/**/rollback)", False),
+        ("CREATE TRIGGER other AFTER DELETE ON t BEGIN UPDATE OR\nROLLBACK t SET n = 1; END", False),
+    ],
+)
+def test_only_a_rollback_clause_in_the_schema_prevents_a_series(connect, monkeypatch, schema, is_batched):
+    db = connect()
+    db.executescript(schema)
+    sends = count_sends(monkeypatch, SyncConnection)
+
+    db.executemany(UPDATE, ROWS[:50])
+
+    assert (sum(sends) < MAX_SENDS) == is_batched
+
+
+def test_small_batch_does_not_read_every_foreign_key(connect, lose):
+    lost = lose(b"pragma_foreign_key_list", arrives=True)
+
+    assert connect(foreign_keys=True).executemany(UPDATE, ROWS[:20]).rowcount == 20
+    assert not lost
+
+
+ENDLESS = "(WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s LIMIT {}) SELECT count(*) FROM s)"
+
+
+@pytest.mark.parametrize(
+    "later", [f"UPDATE a SET n = {ENDLESS.format(-1)}", f"INSERT INTO b SELECT {ENDLESS.format(-1)}, 1"]
+)
+def test_script_does_not_run_a_slow_statement_after_a_failing_one(db, empty, later):
+    inserts = ";".join(f"INSERT INTO a VALUES ({n}, {n})" for n in (1, 2, 3, 1, 5, 6))
+    db.executescript(TABLES)
+
+    with contextlib.closing(dbaccessor.connect(**empty, statement_seconds=5)) as other:
+        with pytest.raises(dbapi.IntegrityError):
+            other.executescript(f"BEGIN; {inserts}; {later}; {inserts}; COMMIT")
+        other.commit()
+
+    assert db.execute("SELECT id FROM a ORDER BY id").fetchall() == [(1,), (2,), (3,)]
+
+
+@pytest.mark.parametrize("like_sqlite3", [False, True])
+def test_error_of_an_earlier_row_wins_over_a_timeout_and_fails_the_commit(connect, like_sqlite3):
+    db = connect(statement_seconds=1, like_sqlite3=like_sqlite3)
+    rows = [(1, 1), (2, 2), (1, 3), (-1, 4), (5, 5)]
+
+    with pytest.raises(sqlite3.IntegrityError if like_sqlite3 else dbapi.IntegrityError, match="UNIQUE"):
+        db.executemany(f"UPDATE t SET n = {ENDLESS.format('?')} WHERE id = ?", rows)
+
+    with pytest.raises(dbapi.Unavailable, match="UNIQUE"):
+        db.commit()
+
+
+def watch_timeouts(monkeypatch):
+    """Return a list that receives each timeout that a series sets."""
+    timeouts, note = [], SyncConnection.note_progress
+    monkeypatch.setattr(
+        SyncConnection, "note_progress", lambda self, seconds: timeouts.append(seconds) or note(self, seconds)
+    )
+    return timeouts
+
+
+def test_joined_writes_extend_the_timeout_by_a_second_each(db, monkeypatch):
+    db.executescript(TABLES)
+    timeouts = watch_timeouts(monkeypatch)
+
+    db.executemany("DELETE FROM a WHERE id = ?", [(n,) for n in MANY])
+
+    assert 300 < max(timeouts) <= 300 + 63
+
+
+def test_writes_run_alone_until_one_is_fast(db, monkeypatch):
+    def send_slowly(connection, data, send=SyncConnection.send):
+        if b"DELETE FROM a" in data:
+            counts.append(data.count(b"DELETE FROM a"))
+            time.sleep(batching._SLOW_WRITE_SECONDS * (len(counts) <= 2))
+        send(connection, data)
+
+    counts = []
+    db.executescript(TABLES)
+    monkeypatch.setattr(SyncConnection, "send", send_slowly)
+
+    db.executemany("DELETE FROM a WHERE id = ?", [(n,) for n in MANY])
+
+    assert counts[:3] == [1, 1, 1] and len(counts) < MAX_SENDS
+
+
+def test_joined_writes_of_one_series_fit_in_the_socket_buffers(db, monkeypatch):
+    sizes, send = [], SyncConnection.send
+    db.executescript(TABLES)
+    monkeypatch.setattr(SyncConnection, "send", lambda self, data: sizes.append(len(data)) or send(self, data))
+
+    db.executemany("DELETE FROM a WHERE n = ?", [("x" * 400,)] * 2000)
+
+    assert 100_000 < max(sizes) < 200_000
+
+
+@pytest.mark.parametrize("is_joined", [False, True])
+def test_only_joined_writes_are_resent_after_a_long_run(db, monkeypatch, is_joined):
+    async def read_joined(connection, call, seconds, read=series._read_joined):
+        doomed.append(is_joined)
+        response = await read(connection, call, seconds)
+        doomed.append(not is_joined)
+        return response
+
+    async def receive(connection, receive=SyncConnection.receive):
+        if any(doomed) and not lost:
+            lost.append(connection)
+            connection.led_at = connection.asked_at + 2 * wire_connection.SLOW_STATEMENT_SECONDS
+            raise Disconnected("lost")
+        return await receive(connection)
+
+    doomed, lost = [], []
+    db.executescript(TABLES)
+    monkeypatch.setattr(series, "_read_joined", read_joined)
+    monkeypatch.setattr(SyncConnection, "receive", receive)
+
+    with contextlib.nullcontext() if is_joined else pytest.raises(dbapi.Unavailable, match="not resent"):
+        db.executemany("DELETE FROM a WHERE id = ?", [(n,) for n in range(50)])
+
+    assert lost

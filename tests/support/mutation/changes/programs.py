@@ -52,6 +52,12 @@ CHANGES = (
         "tests/functional/dbaccessor/dbapi/test_executemany.py::test_counters_leave_out_indirect_changes_as_in_sqlite3",
     ),
     Change(
+        "a later row of executemany hides a foreign key violation, and rolls back the earlier rows",
+        "dbaccessor.client.core.batching:_MAY_HIDE_VIOLATION",
+        "'0'",
+        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_later_row_cannot_roll_back_the_rows_before_a_foreign_key_violation",
+    ),
+    Change(
         "a replay misreads the responses to joined writes",
         "dbaccessor.client.core.replay:ReplayableTransaction._run_again",
         "lambda self, connection, call: self._run(connection, call)",
