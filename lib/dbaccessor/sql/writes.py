@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from dbaccessor import errors
-from dbaccessor.sql import shapes, tokens
+from dbaccessor.sql import shapes, statements, tokens
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.tokens import Token
 from dbaccessor.sql.values import WORD, Value
@@ -104,6 +104,24 @@ class ScriptReader:
 
 
 template_of = functools.lru_cache(32)(Template)
+
+
+def read_script(text: str) -> list[Write | str]:
+    """Check all statements of a script, and return them without the BEGIN and COMMIT around them. Raises Refused.
+
+    Those that cannot be batched are returned as text.
+    """
+    reader = ScriptReader(statements.check)
+    script: list[Write | str] = []
+    verbs = []
+    for number, sql in enumerate(tokens.split_script(text), 1):
+        write = reader.read(sql)
+        try:
+            verbs.append((write.template.statement if write else statements.check(sql)).verb)
+        except errors.Refused as error:
+            raise errors.Refused(f"statement {number}: {error}") from error
+        script.append(write or sql)
+    return script[1:-1] if verbs[:1] == ["BEGIN"] and verbs[-1] in ("COMMIT", "END") else script
 
 
 def can_batch(statement: Statement) -> bool:

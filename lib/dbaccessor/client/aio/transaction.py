@@ -163,14 +163,15 @@ class Transaction:
 
     async def executescript(self, script: str) -> None:
         """Run several statements and discard their rows. Nothing runs unless they all pass the client's checks."""
-        reader = writes.ScriptReader(statements.read)
         batch = Batch(_BatchTarget(self))
-        for sql in statements.read_script(script):
-            if (write := None if self._read_only else reader.read(sql)) is None:
+        for item in writes.read_script(script):
+            if isinstance(item, Write) and not self._read_only:
+                while not batch.try_add(item):
+                    await self._flush(batch)
+            else:
                 await self._flush(batch)
+                sql = item.sql if isinstance(item, Write) else item
                 await (self.query if statements.read(sql).kind is Kind.READ else self.execute)(sql)
-            while write and not batch.try_add(write):
-                await self._flush(batch)
         await self._flush(batch)
 
     async def _flush(self, batch: Batch) -> None:
