@@ -97,7 +97,8 @@ class ScriptReader:
 
     def _make_template(self, sql: str) -> Template | None:
         try:
-            statement = self._read(sql)
+            if statement := self._read(sql):
+                statement.check_values(())
         except errors.Refused:
             return None
         return Template(statement) if statement and can_batch(statement) and not statement.parameters else None
@@ -111,7 +112,7 @@ def read_script(text: str) -> list[Write | str]:
 
     Those that cannot be batched are returned as text.
     """
-    reader = ScriptReader(statements.check)
+    reader = ScriptReader(statements.read)
     script: list[Write | str] = []
     verbs = []
     for number, sql in enumerate(tokens.split_script(text), 1):

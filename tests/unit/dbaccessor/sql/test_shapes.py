@@ -48,3 +48,10 @@ def test_shape_hides_nothing_that_a_check_uses(head, rest):
     assert dataclasses.replace(statement, sql=shape) == statements.read(shape)
     assert write.template.form[1:] == writes.Template(statement).form[1:]
     assert tokens.target(sql, statement.verb) == tokens.target(shape, statement.verb)
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_search_with_too_many_negations_is_not_batched(excess):
+    sql = f"DELETE FROM words WHERE words MATCH 'a{' NOT b' * (statements.MAX_NEGATIONS + excess)}'"
+
+    assert (writes.ScriptReader(statements.read).read(sql) is None) == bool(excess)
