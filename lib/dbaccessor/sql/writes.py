@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from dbaccessor import errors
-from dbaccessor.sql import shapes, tokens
+from dbaccessor.sql import shapes, statements, tokens
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.tokens import Token
 from dbaccessor.sql.values import WORD, Value
@@ -34,13 +34,17 @@ class Form(NamedTuple):
 
 
 class Template:
-    """A write for which `can_batch` is true. `sql` is its text without a final semicolon or comment."""
+    """A write for which `can_batch` is true. `sql` is its text without a final semicolon or comment.
+
+    Writes with the same `workload` usually take similar time. All INSERTs that list their rows share one.
+    """
 
     def __init__(self, statement: Statement) -> None:
         sql_tokens = tokens.split(statement.sql)
         self.statement = statement.with_rowid if statement.is_upsert else statement
         self.sql = statement.sql[sql_tokens[0].start : sql_tokens[-1].end]
         self.form = _form(statement, sql_tokens)
+        self.workload = "" if self.form.text == statement.verb else self.form.text
         self.around_row = _around_row(statement, sql_tokens)
 
     def with_rows(self, count: int) -> str:
@@ -93,13 +97,32 @@ class ScriptReader:
 
     def _make_template(self, sql: str) -> Template | None:
         try:
-            statement = self._read(sql)
+            if statement := self._read(sql):
+                statement.check_values(())
         except errors.Refused:
             return None
         return Template(statement) if statement and can_batch(statement) and not statement.parameters else None
 
 
 template_of = functools.lru_cache(32)(Template)
+
+
+def read_script(text: str) -> list[Write | str]:
+    """Check all statements of a script, and return them without the BEGIN and COMMIT around them. Raises Refused.
+
+    Those that cannot be batched are returned as text.
+    """
+    reader = ScriptReader(statements.read)
+    script: list[Write | str] = []
+    verbs = []
+    for number, sql in enumerate(tokens.split_script(text), 1):
+        write = reader.read(sql)
+        try:
+            verbs.append((write.template.statement if write else statements.check(sql)).verb)
+        except errors.Refused as error:
+            raise errors.Refused(f"statement {number}: {error}") from error
+        script.append(write or sql)
+    return script[1:-1] if verbs[:1] == ["BEGIN"] and verbs[-1] in ("COMMIT", "END") else script
 
 
 def can_batch(statement: Statement) -> bool:
