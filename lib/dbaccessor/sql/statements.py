@@ -20,8 +20,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.sql import column_types, counters, internal_tables, parameters, result_columns
 from dbaccessor.sql.parameters import Parameters
-from dbaccessor.sql.shapes import of as shape_of
-from dbaccessor.sql.tokens import Token, each, split, split_script, target
+from dbaccessor.sql.tokens import Token, each, split, target
 from dbaccessor.sql.values import Value
 
 # The allowed database names. "" and ":memory:" would crash the node; "X-wal" and "X-journal" would open X.
@@ -195,18 +194,6 @@ def check(sql: str, params: Parameters = ()) -> Statement:
     statement = read(sql)
     statement.bind(params)
     return statement
-
-
-def read_script(text: str) -> list[str]:
-    """Check all statements of a script, and return them without the BEGIN and COMMIT around them. Raises Refused."""
-    script = list(split_script(text))
-    verbs = []
-    for number, sql in enumerate(script, 1):
-        try:
-            verbs.append(check(shape_of(sql) or sql).verb)
-        except errors.Refused as error:
-            raise errors.Refused(f"statement {number}: {error}") from error
-    return script[1:-1] if verbs[:1] == ["BEGIN"] and verbs[-1] in ("COMMIT", "END") else script
 
 
 def savepoint_name(sql: str) -> str:

@@ -64,9 +64,10 @@ def test_a_transaction_reads_the_counters_that_it_has_set(play):
             await asyncio.shield(tx.execute("INSERT INTO changes (id) VALUES (7), (8)"))
             assert (await tx.query("SELECT last_insert_rowid(), changes()")).one() == (8, 2)
 
-            await tx.executemany("INSERT INTO t VALUES (?) ON CONFLICT DO UPDATE SET id = id", [[9]])
-            with pytest.raises(dbaccessor.Refused, match="RETURNING"):
-                await tx.query("SELECT last_insert_rowid()")
+            upsert = "INSERT INTO t VALUES (?) ON CONFLICT DO UPDATE SET id = id"
+            for rows, rowid in (([[9]], 9), (iter([[10], [9]]), 10), ([[9]] * 50, 10)):
+                await tx.executemany(upsert, rows)
+                assert (await tx.query("SELECT last_insert_rowid()")).scalar() == rowid
 
     play(story)
 
