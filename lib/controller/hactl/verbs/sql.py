@@ -88,9 +88,7 @@ class Shell:
     def read(self, query: str) -> Answer:
         answer = self._ask("POST", "/sql", self._request(query) | {"limit": self.limit or _MAX_ROWS}, Answer)
         if answer.truncated and self.limit is None:
-            raise Failure(
-                f"the query returns more than {_MAX_ROWS:,} rows: narrow it, or read the database from a backup"
-            )
+            raise Failure(f"the query returns more than {_MAX_ROWS:,} rows: split it into ranges of a key")
         return answer
 
     def write(self, statement: str, *, apply: bool) -> Outcome:
@@ -104,6 +102,11 @@ class Shell:
         if self.format is SqlFormat.CSV and isinstance(document, Answer):
             for line in csv(document):
                 sys.stdout.write(f"{plain(line, None) if sys.stdout.isatty() else line}\r\n")
+            if count := sum(_looks_like_formula(value) for row in document.rows for value in row):
+                output.warn(
+                    f"an apostrophe was added to {count} of the strings, so that a spreadsheet reads them as text; for"
+                    " the exact values, use --format json"
+                )
         else:
             output.print_result(Format.TEXT, document, lines)
         if isinstance(document, Answer) and document.truncated:
@@ -229,8 +232,11 @@ def csv(answer: Answer) -> Iterator[str]:
 def _format_csv_field(value: object) -> str:
     if not isinstance(value, str):
         return "" if value is None else display.as_text(value)
-    is_formula = value.startswith(_FORMULA_PREFIXES) or value.lstrip().startswith(_FORMULA_PREFIXES)
-    return '"{}"'.format((f"'{value}" if is_formula else value).replace('"', '""'))
+    return '"{}"'.format((f"'{value}" if _looks_like_formula(value) else value).replace('"', '""'))
+
+
+def _looks_like_formula(value: object) -> bool:
+    return isinstance(value, str) and any(text.startswith(_FORMULA_PREFIXES) for text in (value, value.lstrip()))
 
 
 def _check_text(text: str) -> None:

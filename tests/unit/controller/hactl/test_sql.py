@@ -35,6 +35,14 @@ def test_csv_distinguishes_strings_from_numbers_nulls_and_formulas():
     ]
 
 
+def test_csv_reports_how_many_strings_it_has_prefixed(capsys):
+    back_end = sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.CSV, None, 1.0, False)
+
+    back_end.print_result(Answer(("phone",), (("+44 20",), ("020",), (-5,))), ())
+
+    assert "added to 1 of the strings" in capsys.readouterr().err
+
+
 def test_one_long_cell_does_not_widen_every_row():
     lines = list(Answer(("a", "b"), (("x" * 100_000, 1), *[("y", 2)] * 100)).lines())
 
