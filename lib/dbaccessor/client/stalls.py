@@ -6,7 +6,7 @@ from typing import Final, Protocol
 
 from dbaccessor import errors
 
-FIND_HOLDER: Final = "; if a program is holding the write lock, any member's status names it"
+FIND_HOLDER: Final = "; if a program is holding the write lock, `dbaccessor status` or `hactl status` names it"
 
 
 class Source(Protocol):

@@ -250,8 +250,8 @@ class ReplayableTransaction(Generic[_C]):
             self._route.release(connection)
             if isinstance(error, (*_LOST, errors.Indefinite)) and not self.read_only:
                 # A request that times out in the leader's queue gets no response, and so does not have the code BUSY.
-                hint = stalls.FIND_HOLDER if connection.has_timed_out else ""
-                raise self._route.lock_error(f"{NO_LOCK}: {error}{hint}", code=error.code) from error
+                cause = f"the wait timed out{stalls.FIND_HOLDER}" if connection.has_timed_out else error
+                raise self._route.lock_error(f"{NO_LOCK}: {cause}", code=error.code) from error
             if isinstance(error, errors.Indefinite):
                 raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
             raise

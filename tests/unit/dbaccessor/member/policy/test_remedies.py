@@ -25,9 +25,13 @@ from samples.situations import NAMED, SURVIVOR, member
 
 LIBRARY = Path(dbaccessor.__file__).parent
 OF_OTHERS = re.compile(r"hactl|DbAccessor\.|ownconf\.|found=|force=|juju (run|status)|\baction [a-z]")
-# These texts never reach a member of `connect` or `serve`.
+# These texts never reach a member of `connect` or `serve`, or name the commands of both modes.
 ELSEWHERE = {
     ("member/commands.py", "the cluster has no leader: see `hactl status`"): "only hactl asks for a switchover",
+    (
+        "client/stalls.py",
+        "; if a program is holding the write lock, `dbaccessor status` or `hactl status` names it",
+    ): "a client does not know the members' mode",
 }
 
 
