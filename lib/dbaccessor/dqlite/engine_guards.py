@@ -125,8 +125,8 @@ class EngineGuards:
         """Abort a read that `long_reads` returned. Later reads on its connection fail with READER_ENDED."""
         self._c.dbaccessor_end_read(token)
 
-    def write_locks(self, dqlite_id: int) -> list[HeldLock]:
-        """Return the write locks on this node, as of its last tick. Any thread may call this."""
+    def write_locks(self, dqlite_id: int | None) -> list[HeldLock]:
+        """Return the write locks on this node, or with None on all nodes, as of the last tick. Thread-safe."""
         locks = self._ffi.new("struct write_lock[]", _MAX_LOCKS)
         text = self._ffi.string
         return [
@@ -136,7 +136,7 @@ class EngineGuards:
                 socket=b"\0" + name if (name := text(lock.socket)) else b"",
             )
             for lock in locks[0 : self._c.dbaccessor_list_write_locks(locks, _MAX_LOCKS)]
-            if lock.node == dqlite_id
+            if dqlite_id in (None, lock.node)
         ]
 
     def clients(self) -> list[Any]:

@@ -82,7 +82,7 @@ class Admitted:
     each connection that is closed, `count_and_log` is called with the address, a one-word label and a message.
     `timeout_factor` is greater than 1 on a slow network, and multiplies the time for which a client with a write lock
     may be silent. `dialer` reaches the member of a silent program. `held_locks` returns the write locks of the node
-    with a Dqlite id.
+    with a Dqlite id, or of all nodes in this process.
     """
 
     facts: Callable[[], Awaitable[Answer]]
@@ -91,7 +91,7 @@ class Admitted:
     connections: dict[asyncio.Task[None], Accepted] = field(default_factory=dict)
     timeout_factor: float = 1.0
     dialer: Dialer | None = None
-    held_locks: Callable[[int], list[HeldLock]] = lambda _: []
+    held_locks: Callable[[int | None], list[HeldLock]] = lambda _: []
     _inquiries: dict[Accepted, Inquiry] = field(default_factory=dict)
 
     def add(self, task: asyncio.Task[None], guest: Accepted) -> None:
@@ -212,5 +212,8 @@ class Admitted:
         pending = guest.pump.pending_responses if guest.pump is not None else None
         if pending is not None and pending.holds_lock:
             reason += f"; the write lock was held by {write_locks.describe_holder(self._identify(guest))}"
+            for lock in self.held_locks(None):
+                if guest.pump is not None and lock.socket == guest.pump.inner_name:
+                    reason += f", in database {lock.database}, for {lock.seconds:.0f} s"
         self.count_and_log(guest.ip, label, f"closed a connection from {caller} ({guest.hello.purpose}): {reason}")
         task.cancel()

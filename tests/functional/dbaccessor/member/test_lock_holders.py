@@ -5,6 +5,7 @@ import contextlib
 import json
 import socket
 import sqlite3
+import re
 import subprocess
 import sys
 import time
@@ -109,9 +110,11 @@ def test_every_member_names_frozen_holders(served, capsys):
 def test_leader_logs_a_frozen_holder_that_loses_its_lock_to_a_waiter(served):
     with holder(**served.outside) as program, connect(served, autocommit=True) as db:
         freezing.freeze(program)
+        wait_for(lambda: locks(served, 0))
         db.execute("INSERT INTO t VALUES (1)")
 
-    wait_for(lambda: f"held by lock_holder.py (pid {program.pid})" in (served.root / "log").read_text())
+    line = rf"held by lock_holder.py \(pid {program.pid}\).*, in database main, for \d+ s"
+    wait_for(lambda: re.search(line, (served.root / "log").read_text()))
 
 
 def test_status_names_a_slow_autocommit_write_but_not_its_waiter(served):
