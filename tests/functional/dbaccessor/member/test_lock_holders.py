@@ -3,9 +3,9 @@
 import asyncio
 import contextlib
 import json
+import re
 import socket
 import sqlite3
-import re
 import subprocess
 import sys
 import time
