@@ -1,4 +1,4 @@
-"""Substitutes the member's `regexp` for those of Django, SQLAlchemy and peewee, which are all `re.search`."""
+"""Substitutes the member's `regexp` for those of Django, SQLAlchemy, peewee and MLflow, which are all `re.search`."""
 
 from __future__ import annotations
 
@@ -18,14 +18,16 @@ _KNOWN: Final = (
     ("sqlalchemy.dialects.sqlite.pysqlite", "regexp"),
     ("playhouse.sqlite_ext", "_sqlite_regexp"),
     ("peewee", "_sqlite_regexp"),
+    ("mlflow.store.db.utils", "regexp"),
 )
+_MAY_BE_FALSE_FOR_NULL: Final = ("peewee", "mlflow.store.db.utils")
 _PLAIN_REGEXP: Final = (
     "the leader cannot call your regexp here: use the form (x) REGEXP (pattern), outside schema definitions"
 )
 
 
 class Regexp(rewriting.Rewrite):
-    """Makes REGEXP false for NULL, as it is in peewee 4. The member's NULL would make NOT REGEXP skip the row."""
+    """Makes REGEXP false for NULL, as in peewee 4 and MLflow. The member's NULL would make NOT REGEXP skip the row."""
 
     triggers = ("regexp",)
     sees_definitions = True
@@ -39,7 +41,7 @@ class Regexp(rewriting.Rewrite):
         if not is_known(function):
             return False
         assert isinstance(function, types.FunctionType)
-        self._is_false_for_null = function.__module__ == "peewee" and function("", None) is False
+        self._is_false_for_null = function.__module__ in _MAY_BE_FALSE_FOR_NULL and function("", None) is False
         return True
 
     def applies_to(self, sql: str) -> bool:

@@ -70,3 +70,15 @@ def test_a_frameworks_regexp_works_in_any_statement(db, monkeypatch, framework):
 
     assert find(db, "^t") == ["tea"]
     assert db.execute(DELETE, ["^t"]).rowcount == 1
+
+
+def test_mlflows_regexp_runs_on_the_leader_and_is_false_for_null(db, monkeypatch):
+    module = {"__name__": "mlflow.store.db.utils", "re": re}
+    exec("def regexp(pattern, text): return text is not None and re.search(pattern, text) is not None", module)
+    db.execute("INSERT INTO word VALUES (NULL)")
+    monkeypatch.delattr(session.LocalReadSession, "run_on_replica")
+
+    db.create_function("regexp", 2, module["regexp"])
+
+    assert find(db, "^t") == ["tea"]
+    assert db.execute(DELETE, ["^t"]).rowcount == 2
