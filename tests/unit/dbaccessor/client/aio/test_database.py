@@ -313,7 +313,8 @@ def test_failed_lock_request_points_to_the_holder_unless_the_leader_was_lost(ans
         with pytest.raises(errors.NotReady) as raised:
             await database.run(insert, deadline_seconds=0.5)
 
-        assert str(raised.value).count("holding the write lock") == hints
+        has_timed_out = "timed out" in str(raised.value)  # The deadline can pass during the last of the retries.
+        assert str(raised.value).count("holding the write lock") == (1 if has_timed_out else hints)
 
     hold_database(play)
 
