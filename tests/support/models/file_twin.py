@@ -137,7 +137,7 @@ class FileTwin:
         for index, step in enumerate(steps):
             if await self._content(self._file) == stored:
                 self._file.connection.execute("SAVEPOINT trial")
-                is_accepted = await self._file_accepts(steps[index:])
+                is_accepted = await self._file_accepts(steps[index:], undoes_failure=call.method == "executescript")
                 if index and error.is_constraint:  # It has kept some rows, so it must keep all that the file does.
                     self._require_equal("data after the error", stored, await self._content(self._file))
                 self._file.connection.execute("ROLLBACK TO trial")
@@ -150,12 +150,18 @@ class FileTwin:
         self._require_equal("data after the error", stored, await self._content(self._file))
         return True
 
-    async def _file_accepts(self, calls: list[Call]) -> bool:
-        with contextlib.suppress(RejectedError):
-            for call in calls:
+    async def _file_accepts(self, calls: list[Call], *, undoes_failure: bool = False) -> bool:
+        """`undoes_failure` imitates a documented difference: outside a transaction, OR FAIL keeps none of its rows."""
+        for call in calls:
+            if undoes_failure:
+                self._file.connection.execute("SAVEPOINT step")
+            try:
                 await self._file.run(call)
-            return True
-        return False
+            except RejectedError:
+                if undoes_failure:
+                    self._file.connection.execute("ROLLBACK TO step")
+                return False
+        return True
 
     async def _end(self, interface: DbApi | Asyncio, *, commits: bool) -> None:
         self._trail.append("COMMIT" if commits else "ROLLBACK")
