@@ -29,6 +29,7 @@ from clusters import commit_paths, interfaces
 from clusters.served_members import Served
 from dbaccessor.cli import entry_point
 from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
+from dbaccessor.sql.tokens import quoted
 from models import file_twin
 from samples import random_cases, random_sql, seeds
 from system import engine_sqlite3
@@ -69,6 +70,9 @@ def imported(cases: random_cases.Cases, folder: Path) -> Iterator[tuple[Served, 
         for sql, values in cases.content:
             with contextlib.suppress(sqlite3.Error):
                 database.execute(sql, values)
+        # An import refuses a file with an unknown collation.
+        for (name,) in database.execute("SELECT name FROM sqlite_schema WHERE sql GLOB '*COLLATE miss*'").fetchall():
+            database.execute(f"DROP TABLE {quoted(name)}")
     members = Served(folder, variables={"TZ": MEMBERS_ZONE, "DBACCESSOR_NETWORK_LATENCY_MS": "200"}, has_metrics=True)
     assert entry_point.main(["import", str(folder / "0"), str(source), "--member", members.addresses[0]]) == 0
     engine = engine_sqlite3.load()
