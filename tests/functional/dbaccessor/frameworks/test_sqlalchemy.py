@@ -1,6 +1,7 @@
 """SQLAlchemy and Alembic on one real member. `tox -e conformance` runs SQLAlchemy's own suite."""
 
 import asyncio
+import contextlib
 import datetime
 import sqlite3
 import tomllib
@@ -345,3 +346,72 @@ def test_native_datetime_leaves_dates_to_the_driver_as_with_sqlite3(url, detect_
             return connection.execute(sa.select(table, sa.cast(table.c.moment, sa.Text).label("stored"))).one()
 
     assert store_and_read(url) == store_and_read("sqlite://")
+
+
+def flush_notes(url, texts, *, setup=(), columns=(), options=None):
+    """Flush a new object for each text. Return the number of INSERTs, each object's values, and the stored rows."""
+
+    class Note:
+        pass
+
+    registry = orm.registry()
+    key = sa.Column("id", sa.Integer, primary_key=True)
+    table = sa.Table("note", registry.metadata, key, sa.Column("text", sa.Text, unique=True), *columns)
+    registry.map_imperatively(Note, table)
+    notes = [Note() for _ in texts]
+    for note, text in zip(notes, texts, strict=True):
+        note.text = text
+    inserts = []
+    with sa.create_engine(url, poolclass=sa.NullPool).connect() as connection:
+        table.create(connection)
+        for sql in setup:
+            connection.exec_driver_sql(sql)
+        connection.commit()
+        connection.execution_options(**options or {})
+        sa.event.listen(connection, "before_cursor_execute", lambda *call: inserts.append(call[2].startswith("INSERT")))
+        with orm.Session(connection, expire_on_commit=False) as session, contextlib.suppress(sa.exc.IntegrityError):
+            session.add_all(notes)
+            session.commit()
+        stored = connection.execute(table.select().order_by(table.c.id)).all()
+    return sum(inserts), [(note.id, note.text) for note in notes], stored
+
+
+@pytest.mark.parametrize(
+    "setup",
+    [
+        "SELECT 1",
+        "CREATE TRIGGER mark AFTER INSERT ON note BEGIN SELECT count(*) FROM note; END",
+        "INSERT INTO note (id) VALUES (9223372036854775807)",  # From then on, SQLite chooses ids at random.
+    ],
+)
+def test_a_flush_combines_its_inserts_and_gives_each_object_its_own_key(url, setup):
+    texts = [f"note {n * 7919 % 1500}" for n in range(1500)]
+    created = sa.Column("created", sa.DateTime, default=sa.func.now())
+
+    insert_count, notes, stored = flush_notes(url, texts, setup=[setup], columns=[created])
+
+    assert insert_count == 2
+    assert sorted(notes) == [(row.id, row.text) for row in stored if row.text]
+
+
+def test_a_flush_of_large_values_is_split_by_size(url):
+    insert_count, notes, stored = flush_notes(url, [str(n) * 400_000 for n in range(5)])
+
+    assert insert_count == 3
+    assert notes == stored
+
+
+@pytest.mark.parametrize(
+    "make_arguments",
+    [
+        lambda: {"columns": [sa.Column("rank", sa.Integer, default=sa.text("(SELECT count(*) FROM note)"))]},
+        lambda: {"columns": [sa.Column("up", sa.ForeignKey("note.id"), default=2)]},
+        lambda: {"texts": "abcb", "options": {"isolation_level": "AUTOCOMMIT"}},
+    ],
+    ids=["subquery", "foreign key to a later row", "failure in autocommit mode"],
+)
+def test_a_flush_whose_rows_depend_on_each_other_matches_a_file(url, make_arguments):
+    def flush(url):
+        return flush_notes(url, **{"texts": "abc", **make_arguments()}, setup=["PRAGMA foreign_keys = ON"])
+
+    assert flush(url) == flush("sqlite://")

@@ -112,6 +112,12 @@ CHANGES = (
         "tests/functional/dbaccessor/frameworks/test_sqlalchemy.py::test_a_url_whose_driver_was_swapped_is_refused",
     ),
     Change(
+        "a flush accepts a reference to a row that it inserts later",
+        "dbaccessor.frameworks.dialect:_refers_to_itself",
+        "lambda table: False",
+        "tests/functional/dbaccessor/frameworks/test_sqlalchemy.py::test_a_flush_whose_rows_depend_on_each_other_matches_a_file",
+    ),
+    Change(
         "a restarted program finds no file, and runs its first-time setup again",
         "dbaccessor.sqlite3.redirection:_has_tables",
         "lambda target, deadline: False",
