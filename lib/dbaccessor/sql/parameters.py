@@ -11,7 +11,7 @@ import itertools
 import math
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, cast
+from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.sql.tokens import Token
@@ -24,6 +24,7 @@ Parameters = Sequence[Argument] | Mapping[str, Argument]
 MAX_PARAMETERS: Final = 32766  # SQLITE_MAX_VARIABLE_NUMBER
 _MIN_INTEGER = -(2**63)
 _MAX_INTEGER = 2**63 - 1
+_PLAIN_TYPES: Final = frozenset({str, float, bytes, type(None)})
 
 
 def find(tokens: Iterable[Token]) -> tuple[str | None, ...]:
@@ -80,31 +81,33 @@ def _look_up(params: Mapping[str, Argument], name: str | None) -> Argument:
 def _convert(value: Argument, label: object) -> Value:
     if type(value) is int and _MIN_INTEGER <= value <= _MAX_INTEGER:
         return value
+    if type(value) not in _PLAIN_TYPES:
+        value = _adapt(value)
+    if problem := value_problem(value):
+        raise errors.Refused(f"value {label}: {problem}")
+    return value  # type: ignore[return-value]  # `cast` would cost a call for each value.
+
+
+def _adapt(value: Argument) -> object:
     if isinstance(value, datetime.date | datetime.time):
         return value.isoformat(" ") if isinstance(value, datetime.datetime) else value.isoformat()
     if isinstance(value, bytearray | memoryview):
         return bytes(value)
-    if not isinstance(value, Value):
-        value = sqlite3.adapt(value, sqlite3.PrepareProtocol, value)
-    if problem := value_problem(value):
-        raise errors.Refused(f"value {label}: {problem}")
-    return cast(Value, value)
+    return value if isinstance(value, Value) else sqlite3.adapt(value, sqlite3.PrepareProtocol, value)
 
 
 def value_problem(value: object) -> str | None:
     """Return why this value cannot be stored, or None if it can."""
-    match value:
-        case None | bytes():
-            return None
-        case int():
-            return None if _MIN_INTEGER <= value <= _MAX_INTEGER else f"{value} does not fit into 64 bits"
-        case float():
-            return "NaN would be stored as NULL" if math.isnan(value) else None
-        case str():
-            problem = text_problem(value)
-            return f"the text {problem}" if problem else None
-        case _:
-            return f"a {type(value).__name__} cannot be stored; give int, float, str, bytes, date, datetime or None"
+    if isinstance(value, str):  # A `match` statement would take several times as long.
+        problem = text_problem(value)
+        return problem and f"the text {problem}"
+    if isinstance(value, float):
+        return "NaN would be stored as NULL" if math.isnan(value) else None
+    if isinstance(value, int):
+        return None if _MIN_INTEGER <= value <= _MAX_INTEGER else f"{value} does not fit into 64 bits"
+    if value is None or isinstance(value, bytes):
+        return None
+    return f"a {type(value).__name__} cannot be stored; give int, float, str, bytes, date, datetime or None"
 
 
 def text_problem(text: str) -> str | None:

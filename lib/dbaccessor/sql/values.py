@@ -72,17 +72,15 @@ _SIZED_TEXT = 12  # Only the engine sends this type, for text that contains NUL.
 
 def _encode_value(value: Value) -> tuple[int, bytes]:
     """Return the type's code and the bytes of a value that `dbaccessor.sql.statements` has checked."""
-    match value:
-        case str():
-            return _TEXT_CODE, encode_text(value)
-        case int():
-            return _INTEGER, _I64.pack(value)
-        case float():
-            return _FLOAT, _F64.pack(value)
-        case bytes():
-            return _BLOB, _U64.pack(len(value)) + value + bytes(-len(value) % WORD)
-        case None:
-            return _NULL, bytes(WORD)
+    if isinstance(value, str):  # A `match` statement would take several times as long.
+        return _TEXT_CODE, encode_text(value)
+    if isinstance(value, int):
+        return _INTEGER, _I64.pack(value)
+    if isinstance(value, float):
+        return _FLOAT, _F64.pack(value)
+    if value is None:
+        return _NULL, bytes(WORD)
+    return _BLOB, _U64.pack(len(value)) + value + bytes(-len(value) % WORD)
 
 
 def within(body: bytes, end: int) -> int:

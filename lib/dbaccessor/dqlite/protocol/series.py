@@ -96,7 +96,7 @@ async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float)
     back.
     """
     requests = b"".join(
-        call.request if isinstance(call, Joined) else _request(f"{_GUARD}; {call.sql}", call.params) for call in calls
+        call.request if isinstance(call, Joined) else wire.with_sql_prefix(call.request, f"{_GUARD};") for call in calls
     )
     failures: list[wire.Failure] = []
     async with connection.conversation(seconds, changes=False, is_statement=True):

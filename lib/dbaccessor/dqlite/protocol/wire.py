@@ -159,6 +159,15 @@ def with_header_flag(request: bytes, flag: int) -> bytes:
     return HEADER.pack(words, kind, schema, flag) + request[HEADER.size :]
 
 
+def with_sql_prefix(request: bytes, sql: str) -> bytes:
+    """Insert `sql` before the statement of an EXEC_SQL request, without encoding its parameters again."""
+    words, *rest = HEADER.unpack_from(request)
+    prefix = sql.encode()
+    prefix += b" " * (-len(prefix) % WORD)
+    start = HEADER.size + WORD  # The statement follows the database's id.
+    return HEADER.pack(words + len(prefix) // WORD, *rest) + request[HEADER.size : start] + prefix + request[start:]
+
+
 def _encode_fields(*fields: int | str) -> bytes:
     return b"".join(values.encode_text(f) if isinstance(f, str) else values.encode_u64(f) for f in fields)
 
