@@ -1,4 +1,4 @@
-"""The performance targets that docs/contribute/benchmark.md lists under "Results". Pure."""
+"""The performance targets that docs/reference/benchmark.md lists under "Results". Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table of controllerd's workers. docs/reference/workers.md describes each worker."""
+"""The table of controllerd's workers. docs/reference/jobs.md describes each worker."""
 
 from __future__ import annotations
 

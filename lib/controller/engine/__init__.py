@@ -1,4 +1,4 @@
-"""The dependency engine: runs each worker as long as its inputs are available. See docs/explanation/engine.md."""
+"""The dependency engine: runs each worker as long as its inputs are available. See docs/explanation/workers.md."""
 
 from controller.engine.engine import Engine
 from controller.engine.manifold import Bounce, EngineError, Getter, Manifold, Manifolds, Missing, Uninstall, Worker

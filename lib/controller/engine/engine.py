@@ -5,7 +5,7 @@ restarts a running worker and starts a stopped one. A worker is started even if 
 Missing when it requests such an input, and stays stopped until the next bounce. The dependency engine therefore needs
 neither a start order nor a record of which inputs are available.
 
-docs/explanation/engine.md has a table of what happens when a worker exits.
+docs/explanation/workers.md has a table of what happens when a worker exits.
 """
 
 from __future__ import annotations

@@ -81,7 +81,7 @@ def job(
     retries: int = 0,
     retry_delay: Duration = DEFAULT_RETRY_DELAY_SECONDS,
 ) -> Job | Callable[[Function], Job]:
-    """Make a function, plain or async, a job. docs/reference/workers.md describes the arguments.
+    """Make a function, plain or async, a job. docs/reference/jobs.md describes the arguments.
 
     Without `every` and `cron`, the job runs all the time. Raises ValueError and TypeError.
     """

@@ -1,6 +1,6 @@
 """The table of one model's workers. On every controller, each model's dependency engine runs this table.
 
-docs/reference/workers.md describes each worker.
+docs/reference/jobs.md describes each worker.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Starts and stops instances for a model's machines. Only the responsible controller runs it.
 
 When another controller becomes responsible, this controller's database writes fail (`controller.leases.fence`), but its
-last requests may still reach the provider. docs/explanation/engine.md explains why they are harmless, and why the new
+last requests may still reach the provider. docs/explanation/workers.md explains why they are harmless, and why the new
 responsible controller may repeat them.
 
 An instance is stopped only if its row shows that the machine was removed, never just because the row is missing.

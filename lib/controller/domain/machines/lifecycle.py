@@ -1,6 +1,6 @@
 """Machine states and the transitions between them, as pure functions.
 
-docs/explanation/engine.md describes each state. Each function returns the machine after one transition, and raises
+docs/explanation/workers.md describes each state. Each function returns the machine after one transition, and raises
 NotNow if its current state does not allow that transition.
 
 Before the provisioner asks a provider to start a machine, it writes the provider's name into the machine's row. From

@@ -1,4 +1,4 @@
-"""docs/reference/workers.md lists the real manifolds, and the example of docs/explanation/engine.md runs."""
+"""docs/reference/jobs.md lists the real manifolds, and the example of docs/explanation/workers.md runs."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from dbaccessor.client.aio.database import Database
 from fakes.sqlite_node import SqliteNode
 
 DOCS = Path(__file__).parents[4] / "docs"
-PAGE = (DOCS / "explanation" / "engine.md").read_text()
-WORKERS = (DOCS / "reference" / "workers.md").read_text()
+PAGE = (DOCS / "explanation" / "workers.md").read_text()
+WORKERS = (DOCS / "reference" / "jobs.md").read_text()
 UUID = "00000000-0000-4000-8000-000000000001"
 
 
