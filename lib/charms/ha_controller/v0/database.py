@@ -47,7 +47,7 @@ import urllib.parse
 
 import ops
 
-# Charmhub assigns the id: replace it with the one from `charmcraft create-lib` before the first publication.
+# The id is a placeholder. Charmhub accepts no new libraries, so copy this file into your charm.
 LIBID = "00000000000000000000000000000000"
 LIBAPI = 0
 LIBPATCH = 3
