@@ -63,7 +63,7 @@ def publish(charm: ops.CharmBase, served: MetricsEndpoint | None) -> None:
             ),
             "metrics_alert_rules": rules,
             "dashboards": [_compress(DASHBOARD)],
-            # No log slots are needed, because the agent reads the systemd journal anyway.
+            # Log slots are for snaps. The services log to the journal, which opentelemetry-collector does not read.
             "log_slots": [],
             "log_alert_rules": {},
             "subordinate": False,  # Older agents require this key.
