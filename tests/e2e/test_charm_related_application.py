@@ -14,7 +14,7 @@ from clusters import charm_run, pulse_run
 from localjuju.client import Client
 from system.typed_commands import Terminal, commands
 
-CHARM = Path(__file__).parents[1] / "support" / "charms" / "modelcount"
+CHARM = Path(__file__).parents[2] / "docs" / "examples" / "model-count"
 UNIT = "counter/0"
 
 

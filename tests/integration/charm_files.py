@@ -52,7 +52,7 @@ def _early_release_libraries(engine: bytes) -> dict[str, bytes]:
 
 def model_count(packed: Path, folder: Path) -> Path:
     """Return the example charm from docs/how-to/use-the-api.md."""
-    return _build_support_charm(packed, folder, "modelcount")
+    return _build_charm(packed, folder, ROOT / "docs" / "examples" / "model-count")
 
 
 def notebook(packed: Path, folder: Path) -> Path:
@@ -100,7 +100,12 @@ def _is_unused(file: importlib.metadata.PackagePath) -> bool:
 def _build_support_charm(
     packed: Path, folder: Path, name: str, extra_files: Mapping[str, bytes] | None = None, **changes: object
 ) -> Path:
-    source = ROOT / "tests" / "support" / "charms" / name
+    return _build_charm(packed, folder, ROOT / "tests" / "support" / "charms" / name, extra_files, **changes)
+
+
+def _build_charm(
+    packed: Path, folder: Path, source: Path, extra_files: Mapping[str, bytes] | None = None, **changes: object
+) -> Path:
     charmcraft = yaml.safe_load((source / "charmcraft.yaml").read_text())
     metadata = {k: v for k, v in charmcraft.items() if k in ("name", "summary", "description", "requires", "provides")}
     files = {f"{key}.yaml": yaml.safe_dump(charmcraft[key]).encode() for key in {"actions", "config"} & set(charmcraft)}

@@ -104,7 +104,7 @@ def test_the_manuals_client_charm_is_packed_and_logs_in(terminal, tmp_path):
     section = "use-the-api", "From another application"
     freeze = [line.replace("/tmp/counter", f"{tmp_path}/venv") for line in commands(*section, 1)]
     charm = tmp_path / "counter"
-    copy = [f"cp -r tests/support/charms/modelcount {charm}", f"mkdir {charm}/lib"]
+    copy = [f"cp -r docs/examples/model-count {charm}", f"mkdir {charm}/lib"]
     copy += [f"cp -r lib/controller lib/dbaccessor {charm}/lib", f"cd {charm}"]
     pack_with([*copy, *freeze, "charmcraft pack"], tmp_path / "counter.charm")
 

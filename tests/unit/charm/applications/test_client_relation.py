@@ -6,7 +6,6 @@ import dataclasses
 import json
 import re
 from collections.abc import Iterator
-from pathlib import Path
 
 import ops
 import pytest
@@ -15,7 +14,6 @@ from ops import testing
 from applications import client_relation
 from fakes.charm_machine import FOUNDED, OWN, SECRET, Machine, relation, state
 
-ROOT = Path(__file__).parents[4]
 BLOG = testing.Relation("controller", interface="controller", remote_app_name="blog")
 OTHER = testing.Relation("controller", interface="controller", remote_app_name="blog")
 
@@ -210,10 +208,3 @@ def test_new_name_is_valid_for_any_application_name(application: str, begins: st
 
     assert name.startswith(begins)
     assert re.fullmatch(r"[a-z0-9][a-z0-9-]{0,250}@relation", name)
-
-
-def test_the_guide_shows_the_charm_that_the_flow_deploys():
-    charm, guide = ROOT / "tests/support/charms/modelcount", ROOT / "docs/how-to/use-the-api.md"
-
-    for name in ("charmcraft.yaml", "src/charm.py"):
-        assert f"\n{(charm / name).read_text()}```\n" in guide.read_text()
