@@ -177,7 +177,7 @@ def test_charm_gets_a_database_and_replaces_its_credential(model: Client, termin
 
     assert "app-shop" in terminal.type(*commands("manage-databases", "List the databases"))
 
-    show, remove = commands(page, "What happens when")
+    show, remove = commands(page, "Replace a credential")
     secret = terminal.type(show).split()[-1]
     terminal.type(remove.replace("SECRET", secret))
     model.call("update-status", unit=UNIT)
@@ -283,7 +283,7 @@ def test_controller_gets_the_settings_for_lxd(client: Client, tmp_path: Path):
 
 def test_drive_localjuju_from_python(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys):
     home = tmp_path / "run"
-    program = block("contribute/localjuju", "Drive a run from Python").replace("/tmp/run", str(home))
+    program = block("../tools/localjuju/README", "Drive a run from Python").replace("/tmp/run", str(home))
     monkeypatch.chdir(ROOT)
 
     try:
