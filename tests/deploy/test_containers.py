@@ -208,7 +208,7 @@ def test_the_stateful_set_with_its_probes_and_its_cron_job(folder, image, progra
 
         pods.pop(0).stop(signal.SIGKILL)
         shutil.rmtree(folder / f"data-{name}-0")
-        page = (EXAMPLE.parents[1] / "how-to" / "run-as-a-service.md").read_text()
+        page = (EXAMPLE.parents[1] / "how-to" / "containers.md").read_text()
         restore = re.search("`(dbaccessor restore .*?)`", page)[1].replace("FILE", backup.name)
         run_job(folder, network, image, objects["CronJob"], restore.split())
         replace(0)

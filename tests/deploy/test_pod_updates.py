@@ -55,7 +55,7 @@ def manuals_loop(kubernetes):
             esac
         }}
         sleep() {{ echo pause; }}
-        {typed_commands.block("run-as-a-service", "Run on Kubernetes")}
+        {typed_commands.block("containers", "Run on Kubernetes")}
     """
 
 

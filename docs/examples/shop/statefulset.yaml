@@ -33,7 +33,7 @@ spec:
   replicas: 3
   podManagementPolicy: Parallel  # A single pod has no quorum, so it would never become ready.
   # With Parallel, a rolling update would stop a pod while another is down, and lose the quorum.
-  # See docs/how-to/run-as-a-service.md for how to replace the pods after a change.
+  # See docs/how-to/containers.md for how to replace the pods after a change.
   updateStrategy: {type: OnDelete}
   selector: {matchLabels: {app: shop}}
   template:
