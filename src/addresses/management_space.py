@@ -1,7 +1,8 @@
 """Finds this unit's subnets in the management space (the `juju-mgmt-space` option). Pure.
 
 The option provides the name of the space. The subnets are those that network-get reports for the `management` binding.
-If network-get fails, the unit contributes no subnets and reports that in its status.
+If network-get fails, the unit contributes no subnets and reports that in its status. It does not keep reporting its
+previous subnets, because they may belong to a different space after `juju bind`.
 
 A charm cannot ask Juju whether a space exists, or which space an endpoint is bound to. However, if `management` was
 never bound, it has the same addresses as `db-cluster`, and the application status points that out.

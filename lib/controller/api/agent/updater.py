@@ -2,7 +2,7 @@
 
 If agent.conf contained only wrong addresses, the machine could never reach a controller again. The updater therefore
 removes old addresses and CA certificates only after it has reached a controller with the new ones
-(docs/explanation/agent-connections.md). It fetches the CA certificates on each new connection, and then once an hour.
+(docs/explanation/controller-ha.md). It fetches the CA certificates on each new connection, and then once an hour.
 That is often enough, because the old ones keep working for much longer than an hour after a change.
 """
 

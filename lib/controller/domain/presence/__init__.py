@@ -1,1 +1,1 @@
-"""Tracks which agents are connected to which controllers (docs/explanation/agent-connections.md)."""
+"""Tracks which agents are connected to which controllers (docs/explanation/controller-ha.md)."""
