@@ -7,6 +7,21 @@ controller cannot block the others. Two rules make this safe:
   time for the controllers that wait, and `controller.leases.renewer` measures it for the holder.
 - The database rejects an update to a lease's row if the row has changed since the sender last read it
   (`controller.leases.store`).
+
+Suppose that controller A holds a lease and controller B wants it. The possible races end as follows:
+
+- B claims the lease while A's heartbeat is in flight. The claim fails if that heartbeat commits first.
+- A response is lost. The next response shows which attempt committed. Until then, the claim is not granted.
+- A resumes after a pause and receives an old response. It checks its clock first, and never extends an expired lease.
+- A can send but not receive. Each heartbeat includes the number from the previous response, so only one more commits.
+- A sends heartbeats after a takeover. They renew only the rows that still name A.
+- A restarts. Leases belong to a process, and the new process cannot prove that the old one is gone, so it waits for
+  the old leases to expire.
+- A restore or forced reconfiguration loses rows. In the new epoch, B waits for a full lease duration again, and A
+  extends its leases only after it has reread their rows.
+
+No worker expires leases, because such a worker would itself need a lease. Reconsider this design if Dqlite ever offers
+locks that are released when their connection closes.
 """
 
 from __future__ import annotations

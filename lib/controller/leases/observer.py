@@ -4,8 +4,6 @@ A single query returns all heartbeats and the leases that have changed since the
 several times a second while a worker is waiting, immediately when a claim needs fresh data, and otherwise every two
 seconds. The result does not reveal deleted rows, so the observer also reads the whole table every ten minutes.
 `controller.leases.observed_state` uses the results to decide which leases are free.
-
-`controller.leases.observed_state` decides from these answers which leases are free.
 """
 
 from __future__ import annotations

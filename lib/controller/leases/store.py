@@ -34,7 +34,8 @@ from dbaccessor.client.aio.batch_writer import Batch
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.support import decoding
 
-# Leases have their own database, because a heartbeat must never wait for a writer to another table.
+# Leases have their own database, because a heartbeat must never wait for a writer to another table. The cost is
+# that a worker's transaction cannot read its lease, which is why `controller.leases.fence` is needed.
 DATABASE: Final = "leases"
 
 _COLUMNS = "holder, incarnation, token_epoch, token_count, renewals, duration_ms, since, late"

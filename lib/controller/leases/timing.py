@@ -8,6 +8,12 @@ added.
 If the database leader's machine vanishes, its connections are not closed, and the members only notice after a timeout
 (`dbaccessor.timing`). This may also delay a takeover. Holders that are still running keep their leases, because the
 default duration is longer than two election timeouts.
+
+The holder's margin does not have to cover the hold time (`dbaccessor.timing`), which would delay every takeover by
+2.6 s. A controller that continues alone first waits for the hold time, and then for a full lease duration in the new
+epoch. It therefore takes over a 5 s lease after 7.5 s at the earliest, whereas a partitioned holder has stopped after
+4.745 s. Nor does the hold time have to grow with the election timeout: it starts when the leader is lost, and members
+keep responding during an election.
 """
 
 from __future__ import annotations
