@@ -3,15 +3,27 @@
 A unit databag contains what only that unit knows. The application databag contains the leader unit's decisions
 (`src/topology.py`). `parse` converts a raw databag into a value, and `dump` converts it back.
 
-These keys are not in `controller.conf`, or need an explanation:
+Lists and objects are encoded as JSON, and keys that don't apply are omitted.
 
 | key | bag | purpose |
 |---|---|---|
+| `schema` | unit, app | `1`; a unit that sees a higher value keeps its controller.conf and asks for a refresh |
+| `agent-id` | unit | the controller id, as a string; it never changes |
+| `db-bind-address` | unit | the IP address that other controllers connect to, without a port |
+| `db-state` | unit, app | the node's cluster, epoch, role, voters and last log index; the newest of all units |
+| `code`, `serves-with` | unit | digests of the installed code and of the code last served with, to sequence a refresh |
+| `generation` | app | the generation of controller.conf |
+| `db-bind-addresses` | app | the IP address of each controller id |
+| `db-unresolved` | app | the ids that have no address yet, including those of pending units |
+| `departed` | app | the ids of removed units, which are never reused |
+| `cluster-uuid`, `bootstrap-controller`, `bootstrapped` | app | the cluster, who bootstraps it, and whether it exists |
+| `applications` | app | for each database relation: the database's name and owner, the authority, and the secret id |
+| `database-owners` | app | a copy of the ownership records, with which the leader detects a missing database |
 | `rendered`, `rendered-digest` | unit | generation and digest of the controller.conf on the unit's disk |
 | `cluster-uuid` | unit | the cluster whose data is on the unit's disk, so that no leader bootstraps another |
 | `local-addresses` | unit | all usable addresses, if there are several; other units compare them with their own |
 | `certificate-request`, `certificate` | unit | the request, and a digest of the certificate in use |
-| `certificates` | app | what the leader publishes about certificates |
+| `certificates` | app | public data only: the authorities, each controller's certificate, and cross-certificates |
 | `silent` | unit | the members that don't respond to this unit; a change triggers a hook on their units |
 | `storage`, `storages` | unit, app | the Juju id of the unit's storage volume; that id for every controller |
 | `former-members` | unit | the members recorded in a reused storage volume, until the unit's node has a leader |
@@ -20,7 +32,7 @@ These keys are not in `controller.conf`, or need an explanation:
 | `management-subnets` | unit | the unit's subnets in the management space |
 | `ports` | app | the ports of all controllers, if they are not the default ports |
 | `management-space` | app | the management space with the subnets of all units |
-| `data-lost-on` | app | the date on which an empty cluster replaced a lost one, until the loss is dealt with |
+| `data-lost-on` | app | the date on which an empty cluster replaced a lost one, until `accept-data-loss` or `adopted` |
 | `adopted` | unit | whether the unit's data was restored or recovered from another cluster, which ends the loss |
 """
 

@@ -1,7 +1,6 @@
 """The three modes in which a member runs, and the table of the safety rules that differ between them.
 
 Code should call `ControllerConf.has_rule`, and use `ControllerConf.mode` only to word messages.
-docs/contribute/member-internals.md has the same table, and explains each rule.
 """
 
 from __future__ import annotations
@@ -27,18 +26,36 @@ class Mode(enum.Enum):
 class Rule(enum.Enum):
     """A rule that applies only in some modes."""
 
+    # The member list cannot contain host names or ports.
     IP_ADDRESSES_ONLY = enum.auto()
+    # Members and backups with the same cluster name belong to the same cluster. Otherwise the cluster id must match
+    # too.
     NAME_IDENTIFIES_CLUSTER = enum.auto()
+    # A member can join even if the leader's controller.conf does not list it.
     CERTIFICATE_PERMITS_JOIN = enum.auto()
+    # A member that reports having no data holds no acknowledged writes. Otherwise its disk might just be unmounted.
     TRUST_EMPTY_MEMBERS = enum.auto()
+    # Members follow each other to new addresses, and reject a second process that has the same member's data.
     FOLLOW_MOVED_MEMBERS = enum.auto()
+    # A single member whose list has been extended does not start until the new members respond.
     AWAIT_NEW_MEMBERS = enum.auto()
+    # A member is not ready while the cluster is split. A single member that bootstrapped its cluster stops its node if
+    # another cluster counts it as a member. The charm reports a split in the unit status instead.
     REPORT_SPLIT = enum.auto()
+    # A restored or recovered member checks with the others before its data replaces theirs.
     TENTATIVE_RESTORE = enum.auto()
+    # A restore or recovery requires `--force` if a listed member is running but refuses to report whether it is
+    # serving.
     REFUSAL_BLOCKS_RECOVERY = enum.auto()
+    # Deleting a member from the list does not allow another to continue alone. It must be marked as departed.
     COUNT_UNLISTED_MEMBERS = enum.auto()
+    # Members stop contacting an address that is no longer listed, provided that no node has joined from it.
     FORGET_UNLISTED_ADDRESSES = enum.auto()
+    # A member without data adopts the id that the leader has recorded for its address, because it may have moved there.
+    # It gets a new Dqlite id, so it does not inherit a vote.
     TAKE_ID_FROM_LEADER = enum.auto()
+    # A new member does not join through a member or leader that is shutting down. If that cluster never restarted, the
+    # new member would wait for it indefinitely.
     AVOID_STOPPING_MEMBERS = enum.auto()
 
 

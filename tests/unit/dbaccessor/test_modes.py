@@ -13,8 +13,6 @@ from dbaccessor.modes import Mode, Rule
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.process import member_conf
 
-MANUAL = Path(__file__).parents[3] / "docs/contribute/member-internals.md"
-
 
 def parse(keys: str) -> conf.ControllerConf:
     return conf.parse(f"controller-id: '0'\ngeneration: 1\n{keys}")
@@ -53,14 +51,6 @@ def test_last_writer_determines_the_mode(tmp_path: Path):
 
     assert conf.parse((tmp_path / conf.FILE_NAME).read_text()).mode is Mode.STANDALONE
     assert ownconf.write(tmp_path, "a", members, cluster=settings.DEFAULT_CLUSTER).mode is Mode.IN_PROCESS
-
-
-def test_manual_shows_the_table_of_rules():
-    text = MANUAL.read_text()
-    rows = re.findall(r"^\| `([A-Z_]+)` \| (yes|no) \| (yes|no) \| (yes|no) \|", text, re.MULTILINE)
-
-    assert f"| rule | {' | '.join(mode.value for mode in Mode)} |" in text
-    assert rows == [(rule.name, *("yes" if mode in modes.RULES[rule] else "no" for mode in Mode)) for rule in Rule]
 
 
 def calls_a_member_a_controller(source: str) -> bool:
