@@ -3,6 +3,9 @@
 Clients that connect by address trust only the cluster's CA. A *link* is a certificate that the cluster's CA signs for
 the external CA (`dbaccessor.network.tls.signing.link_to`), which makes those clients accept the external CA's
 certificates too. A unit therefore uses an external certificate only after the leader has published its link.
+
+The link must be for the external root. OpenSSL follows only the first matching issuer, so with a link for an
+intermediate CA, either the clients that trust the cluster's CA or those that trust the root would reject the chain.
 """
 
 from __future__ import annotations
