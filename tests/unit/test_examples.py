@@ -56,6 +56,8 @@ def test_every_example_passes_mypy_strict(tmp_path: Path):
         is_imported = parameter.values[0].startswith('"""bank.py')
         files.append(tmp_path / ("bank.py" if is_imported else f"example_{number}.py"))
         files[-1].write_text(parameter.values[0])
+    for folder in ("embedded", "model-count", "redirect"):
+        files += (ROOT / "docs" / "examples" / folder).rglob("*.py")
     mypy = [sys.executable, "-m", "mypy", "--strict", "--config-file=", "--follow-imports=silent"]
     mypy.append("--disable-error-code=import-untyped")  # Django has no types.
 

@@ -25,6 +25,7 @@ from system import preloaded, typed_commands
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "how-to" / "embed-dbaccessor.md").read_text()
 RELEASED = (ROOT / "tests" / "golden" / "released-docs" / "embed-dbaccessor.md").read_text()
+EXAMPLES = ROOT / "docs" / "examples" / "embedded"
 ENVIRONMENT = preloaded.environment()
 SECONDS = 40
 
@@ -44,7 +45,8 @@ class Inventory:
         self.runner = ["programs.program_file"]
         self.running: dict[int, preloaded.Process] = {}
         self._all: list[preloaded.Process] = []
-        self.write_programs(PAGE)
+        for program in EXAMPLES.glob("*.py"):
+            shutil.copy(program, folder)
 
     def write_programs(self, text: str) -> None:
         for name, program in programs(text).items():
@@ -75,7 +77,7 @@ class Inventory:
 
     def start_as_typed(self) -> None:
         """Start three members with the page's commands."""
-        for n, command in enumerate(typed_commands.commands("embed-dbaccessor", "A complete service", 1)):
+        for n, command in enumerate(typed_commands.commands("embed-dbaccessor", "A complete service")):
             self._spawn(n, *self.relocate(command).split()[1:])
 
     def relocate(self, text: str) -> str:

@@ -42,9 +42,14 @@ app = asgi if "uvicorn" in sys.modules else wsgi
 
 
 def save_programs(folder, target):
+    """Save the page's programs and the examples that it names. Return the text of both."""
     page = (ROOT / folder / "sqlite3.md").read_text().replace("127.0.0.", NETWORK)
     for name, program in re.findall(r'```python\n(?="""([\w.]+):)(.*?)```', page, re.DOTALL):
         (target / name).write_text(program)
+    for path in re.findall(r"`(docs/examples/[\w/]+\.py)`", page):
+        program = (ROOT / path).read_text().replace("127.0.0.", NETWORK)
+        (target / Path(path).name).write_text(program)
+        page += program
     return page
 
 
@@ -81,7 +86,7 @@ def test_a_program_moves_to_a_cluster_with_its_data(tmp_path, folder, has_starte
 def test_a_server_with_its_own_command_writes_to_the_cluster(tmp_path, folder, command):
     page = save_programs(folder, tmp_path)
     (tmp_path / "wiki.py").write_text(WIKI)
-    name, *words = re.search(rf"^{command} --.*", page, re.MULTILINE)[0].split()
+    name, *words = re.search(rf"^ *{command} --.*", page, re.MULTILINE)[0].split()
     line = [Path(sys.executable).with_name(name), *words, "--host" if name == "uvicorn" else "--bind", NETWORK + "1"]
     environment = {**os.environ, "PYTHONPATH": str(ROOT / "lib"), "HOME": str(tmp_path)}
     browser = urllib.request.build_opener(urllib.request.ProxyHandler({}))
