@@ -84,6 +84,12 @@ def make_sqlalchemy(folder, programs):
     run(folder, "DATABASE_URL=sqlite:///db.sqlite3 alembic upgrade head")
 
 
+def command_for_the_secret():
+    """Return the command that the guides link to. It creates secret/authority.json in the working directory."""
+    page = (ROOT / "docs/how-to/operate-members.md").read_text()
+    return re.search(r"`(python -m dbaccessor.authority found .*?)`", page)[1] + "\n"
+
+
 def join(machine):
     with urllib.request.urlopen(f"http://{NETWORK}{machine}:8000/", timeout=60) as answer:
         return int(answer.read())
@@ -102,7 +108,8 @@ def kill(server):
 def test_a_project_moves_to_three_members_and_outlives_its_first_machine(tmp_path, folder, name, make_project):
     page = (ROOT / folder / f"{name}.md").read_text()
     page = page.replace("10.0.0.", NETWORK).replace("/etc/shop", str(tmp_path))
-    create_secret, variables, import_file, serve, check = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
+    *own_secret, variables, import_file, serve, check = re.findall(r"```sh\n(.*?)```", page, re.DOTALL)
+    (create_secret,) = own_secret or [command_for_the_secret()]
     make_project(tmp_path, dict(re.findall(r'```python\n(?="""([\w.]+):)(.*?)```', page, re.DOTALL)))
 
     def on(machine, script):
