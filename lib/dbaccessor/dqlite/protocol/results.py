@@ -33,6 +33,7 @@ class Result:
 
     `last_insert_id` is the rowid of the last row that the statement inserted, None if it inserted no row. So it is
     None after an upsert (ON CONFLICT DO UPDATE) that has updated its row: use RETURNING to get the id in both cases.
+    It is also None if the upsert or the schema calls `last_insert_rowid()`, and the new row's id equals that value.
     `rows_affected` does not count rows that triggers and foreign keys changed. `returned` has the rows of RETURNING.
     """
 
