@@ -89,4 +89,4 @@ def test_the_example_in_the_localjuju_docs_passes(tmp_path: Path, monkeypatch: p
     (tmp_path / "src" / "charm.py").write_text(HELLO)
     monkeypatch.chdir(tmp_path)
 
-    exec(block("contribute/localjuju", "Test your own charm", 1) + "test_unit_greets()", {})
+    exec(block("../tools/localjuju/README", "Test your own charm", 1) + "test_unit_greets()", {})

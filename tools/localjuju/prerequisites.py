@@ -44,7 +44,7 @@ def problem() -> str | None:
         packages = " ".join(sorted({_PACKAGES[program] for program in missing}))
         return (
             f"this machine is missing {', '.join(missing)}. Namespaces must also be enabled (see"
-            f" docs/contribute/localjuju.md). As root, run: apt-get install {packages}"
+            f" docs/tutorial/first-cluster.md). As root, run: apt-get install {packages}"
         )
     is_root = os.geteuid() == 0
     user = [] if is_root else ["--map-root-user"]

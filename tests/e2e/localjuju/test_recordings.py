@@ -13,7 +13,7 @@ from localjuju import versions
 from recorder import recordings
 
 ROOT = Path(__file__).parents[3]
-PAGE = ROOT / "docs/contribute/localjuju.md"
+PAGE = ROOT / "tools/localjuju/README.md"
 
 
 @dataclass(frozen=True)

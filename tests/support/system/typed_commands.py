@@ -18,7 +18,7 @@ _BLOCK = re.compile(r"^```\w*\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 def block(page: str, heading: str = "", number: int = 0) -> str:
     """Return the code block with this number below a heading, or above the first one.
 
-    `page` is the name of a how-to, or a path in docs/ such as "reference/files".
+    `page` is the name of a how-to, or a path relative to docs/ such as "reference/files".
     """
     section = (ROOT / "docs" / f"{page if '/' in page else f'how-to/{page}'}.md").read_text()
     if heading:

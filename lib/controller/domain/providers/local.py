@@ -23,7 +23,7 @@ from dbaccessor.support import decoding, transports
 from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 from dbaccessor.support.text import pem
 
-# Python in the image of new instances. It has the packages that agentd needs (docs/contribute/localjuju.md).
+# Python in the image of new instances. It has the packages that agentd needs (tools/localjuju/README.md).
 PYTHON = "/var/lib/cloud/python3"
 
 # Request timeouts. After a timeout the instance continues to start, and a retried request waits for it.
