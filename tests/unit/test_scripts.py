@@ -39,6 +39,25 @@ def test_help_says_what_it_does_from_any_folder(script: Path, tmp_path: Path):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.parametrize("is_set_up", [False, True])
+def test_localjuju_help_does_not_run_setup(tmp_path: Path, is_set_up: bool):
+    (tmp_path / "scripts").mkdir()
+    script = shutil.copy(ROOT / "scripts" / "localjuju", tmp_path / "scripts")  # There is no setup beside the copy.
+    if is_set_up:
+        (tmp_path / "tools").symlink_to(ROOT / "tools")
+        python = tmp_path / ".venv" / "bin" / "python"
+        python.parent.mkdir(parents=True)
+        python.write_text(f'#!/bin/sh\nexec {sys.executable} "$@"\n')
+        python.chmod(0o755)
+        (tmp_path / ".venv" / ".ready-runtime").touch()
+
+    done = subprocess.run([script, "--help"], capture_output=True, text=True, timeout=60, check=False)
+
+    assert done.returncode == 0, done.stderr
+    assert "usage" in done.stdout
+    assert ("add-unit" in done.stdout) == is_set_up
+
+
 @pytest.mark.parametrize("script", [*SCRIPTS, ROOT / ".ci" / "run"], ids=lambda path: path.name)
 def test_scripts_are_executable_and_parse(script: Path):
     assert os.access(script, os.X_OK)
