@@ -4,7 +4,7 @@ All calls here block. Only `Node.pace_snapshots`, `Node.commit_index` and `Node.
 
 The library calls our connect function from its own threads, at any time between start and stop, to reach other members.
 Its built-in role management is disabled, because `dbaccessor.dqlite.roles` assigns the roles.
-docs/contribute/workarounds.md describes the library's pitfalls.
+`dbaccessor.dqlite.workarounds` deals with the library's pitfalls.
 """
 
 from __future__ import annotations

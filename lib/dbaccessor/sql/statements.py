@@ -1,6 +1,6 @@
 """Checks every SQL statement and database name before it is sent, because some would crash the node.
 
-docs/reference/database.md lists what is refused, and docs/contribute/workarounds.md explains why.
+docs/reference/database.md lists what is refused, and why.
 
 An INSERT with RETURNING in an Exec request fails, and the node then aborts at the next write (`vfsMainFileShmLock`) or
 at the disconnect (`vfsMainFileClose`). SQLite runs `PRAGMA delete_database` while it compiles it, even with EXPLAIN.

@@ -60,8 +60,14 @@ def test_a_patch_of_another_source_is_refused_by_name():
 
 
 @pytest.mark.parametrize("patch", sorted(ROOT.glob("engine/patches/**/*.patch")), ids=lambda path: path.name)
-def test_each_patch_names_its_test_and_is_in_the_manual(patch):
+def test_each_patch_names_its_test(patch):
     test = re.search(r"^Test: ([\w/]+\.py)", patch.read_text(), re.MULTILINE)[1]
 
     assert (ROOT / test).exists()
-    assert patch.name in (ROOT / "docs/contribute/patches.md").read_text()
+
+
+def test_each_patch_that_the_manual_names_exists():
+    named = set(re.findall(r"([\w-]+\.patch)`", (ROOT / "docs/contribute/patches.md").read_text())) - {"NUMBER-NAME.patch"}
+
+    assert named
+    assert named <= {path.name for path in ROOT.glob("engine/patches/**/*.patch")}

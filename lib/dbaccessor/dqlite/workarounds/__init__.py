@@ -6,5 +6,5 @@ Each module's docstring describes the problem, and ends with three lines:
 - Test: the test that demonstrates the problem or the fix
 - Remove when: what the library must do before the module can be removed
 
-docs/contribute/workarounds.md lists the problems and the remaining limitations.
+docs/contribute/patches.md lists the workarounds in other packages, and docs/reference/limits.md the remaining limits.
 """

@@ -5,7 +5,9 @@ that has not answered yet. The library queues these messages during a partition:
 hundred of several megabytes each. The follower must read them all before it acknowledges a new entry.
 
 A connection either delivers all bytes in order or closes, so one copy is enough. After `pause_seconds`, however, the
-next copy is forwarded, because the acknowledgement may have been lost and the follower must hear from its leader.
+next copy is forwarded, because the acknowledgement may have been lost and the follower must hear from its leader. On an
+overloaded machine, these copies can delay a follower for minutes. Replacing them with heartbeats may be unsafe, because
+libdqlite acknowledges its entire log after any message that matches it.
 
 A follower whose disk fails never acknowledges. The duplicates then grow with the log, until the library queues them
 faster than they can be dropped, and the queue keeps every new entry in the leader's memory. The connection is therefore

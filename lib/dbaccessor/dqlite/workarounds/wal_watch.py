@@ -4,7 +4,7 @@ A checkpoint needs a moment without readers. A slow read may block checkpoints u
 read is then aborted with a specific error, and the leader does not change.
 
 The log also grows while short reads constantly overlap. Every node then needs more memory, and reads get slower
-(docs/contribute/workarounds.md). A node that steps down has no readers, so its log is soon emptied. A leader whose log
+(docs/contribute/patches.md). A node that steps down has no readers, so its log is soon emptied. A leader whose log
 stays long therefore hands leadership to another voter. In a cluster of one or two controllers, there is often no other
 voter that can take over. In that case the node is restarted instead, but only once the log reaches `HUGE_FRAMES`.
 

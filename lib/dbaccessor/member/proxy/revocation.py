@@ -9,7 +9,7 @@
 
 TCP cannot detect a frozen client, because the client's kernel still responds. During a transaction, the client's event
 loop therefore sends a heartbeat several times a second (`dbaccessor.client.aio.transaction`). A client that was frozen
-can reconnect. docs/contribute/workarounds.md explains the cost of a missed checkpoint.
+can reconnect. docs/contribute/patches.md explains the cost of a missed checkpoint.
 
 A silent program keeps its transaction, up to its own limit, if its member reports it as running (`busy_programs`).
 """

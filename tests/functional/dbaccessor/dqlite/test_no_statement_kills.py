@@ -11,7 +11,7 @@ from clusters.dqlite_nodes import Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database, Transaction
 
-# docs/contribute/workarounds.md, and what else people write. Each is refused, or harmless.
+# docs/reference/database.md, and what else people write. Each is refused, or harmless.
 HOSTILE = [
     "INSERT INTO t(b) VALUES('x') RETURNING a",
     "UPDATE t SET b = 'y' RETURNING a, b",
