@@ -50,15 +50,7 @@ def contents(_: str) -> Iterator[str]:
         yield f"```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{pages}\n```"
 
 
-def subpages(directory: str) -> Iterator[str]:
-    """Nest the pages listed in a directory's README under that README in the sidebar."""
-    index = (_ROOT / "docs" / directory / "README.md").read_text()
-    links = re.findall(r"^- \[(.+?)\]\((.+?)\.md\)", index, re.MULTILINE)
-    pages = "\n".join(f"{title} <{page}>" for title, page in links)
-    yield f"```{{toctree}}\n:hidden:\n\n{pages}\n```"
-
-
-_PARTS = {part.__name__: part for part in (python, contents, subpages)}
+_PARTS = {part.__name__: part for part in (python, contents)}
 
 
 def _expand(_app: Sphinx, _page: str, source: list[str]) -> None:
