@@ -4,6 +4,8 @@ The updater always compares the entire management space in controller.conf with 
 intermediate changes. Each unit has its own controller.conf. If the rows came from another unit's newer file, the
 updater leaves them alone, because the charm will soon update this unit's file too. hactl and the API can change any
 space except the one that the charm has set (`CharmSpace`).
+
+The charm and hactl write the same rows, so that no reader has to choose between two values.
 """
 
 from __future__ import annotations
@@ -33,7 +35,11 @@ _KEY: Final = "charm-space"
 
 
 class CharmSpace(msgspec.Struct, frozen=True, rename="kebab"):
-    """The management space last set by the charm, or "". The other fields identify the controller.conf it came from."""
+    """The management space last set by the charm, or "". The other fields identify the controller.conf it came from.
+
+    `generation` keeps an older file from overwriting newer rows, because changing the space always increases it.
+    `cluster_uuid` lets us ignore a generation that was restored from another cluster's backup.
+    """
 
     space: str = ""
     generation: int = 0
