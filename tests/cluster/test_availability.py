@@ -1,4 +1,14 @@
-"""Routine Juju operations never interrupt a related application, an agent or a scheduled job."""
+"""Routine Juju operations never interrupt a related application, an agent or a scheduled job.
+
+The seed chooses the operations, the units, the pauses, how quickly machines start and Juju's leader unit. Odd seeds run
+on Juju 3.6, and even seeds on 4.0. The first six seeds cover each impatient move on both, and the ten default seeds
+also cover each routine operation. `faults.jsonl` records every command and status. The test fails if:
+
+- the application gets an error, or a row is lost or duplicated;
+- a slot of the job is skipped or runs twice, or the agent does not reconnect;
+- an operation does not end with a healthy cluster whose members are exactly Juju's units;
+- `fault_run.status_watch` sees too few voters, or a status that reports a problem although no unit is broken.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Members are killed, paused and cut off while a program on each reads its replica, migrates, and writes in threads."""
+"""Members are killed, paused and cut off while a program on each reads its replica, migrates, and writes in threads.
+
+No read may be torn, uncommitted or staler than its level allows. The faults continue beyond the given time until the
+leaders have taken every commit path. The run fails if they never do, or if a leader rejects a transaction that a
+replica accepted.
+"""
 
 from __future__ import annotations
 

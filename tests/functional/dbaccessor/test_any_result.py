@@ -3,6 +3,10 @@
 Each seed imports a file that Python's SQLite has written, and compares with that file on the engine's SQLite. The
 default run uses one seed. The long test tries fresh seeds for HA_CONTROLLER_CONTENT_SECONDS, or repeats those in
 HA_CONTROLLER_SEEDS.
+
+A failed call may keep only the earlier rows of an `executemany`, the earlier statements of a script, and whatever the
+file keeps. A watch must report each changed row or raise `ChangesMissed`. The counters are not compared after a foreign
+key violation, where a file reports the id of the row that it has undone, or after an upsert that inserts rowid 0.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """A failed or slow disk call never crashes a member or loses a row, and the member recovers automatically.
 
-docs/contribute/fault-tests.md describes the scenes, and how to choose another sample.
+A preloaded library fails or delays one member's calls. The long test traces each scene of `fault_run.on_faulty_disks`,
+and replays it once for each type of call, which takes about half an hour. HA_CONTROLLER_DISK_SEED chooses the call, the
+error, and when the member is also stopped.
 """
 
 from __future__ import annotations
