@@ -67,7 +67,7 @@ def test_each_patch_names_its_test(patch):
 
 
 def test_each_patch_that_the_manual_names_exists():
-    named = set(re.findall(r"([\w-]+\.patch)`", (ROOT / "docs/contribute/patches.md").read_text())) - {"NUMBER-NAME.patch"}
+    named = set(re.findall(r"\d{4}-[\w-]+\.patch", (ROOT / "docs/contribute/patches.md").read_text()))
 
     assert named
     assert named <= {path.name for path in ROOT.glob("engine/patches/**/*.patch")}
