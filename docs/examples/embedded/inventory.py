@@ -7,8 +7,7 @@ import signal
 import sys
 from pathlib import Path
 
-from dbaccessor import Database, DbAccessor, Indefinite, Transaction
-from dbaccessor import ownconf, process, schema
+from dbaccessor import Database, DbAccessor, Indefinite, Transaction, ownconf, process, schema
 
 ITEM = "CREATE TABLE item (name TEXT NOT NULL PRIMARY KEY, made_by TEXT NOT NULL);"
 NOTE = "ALTER TABLE item ADD COLUMN note TEXT NOT NULL DEFAULT '';"
@@ -44,9 +43,7 @@ async def main(options: argparse.Namespace) -> None:
         tls="off" if options.in_clear else "required",
     )
     with process.ends_on_error():
-        async with DbAccessor(
-            options.state_dir, version=1, ready_seconds=options.wait
-        ) as accessor:
+        async with DbAccessor(options.state_dir, version=1, ready_seconds=options.wait) as accessor:
             await accessor.create_database("inventory", PATCHES)
             await serve(number, accessor.database("inventory"))
 
@@ -67,9 +64,7 @@ async def serve(number: str, inventory: Database) -> None:
 
     # A thread that waits for input would keep the process from exiting.
     lines = asyncio.StreamReader()
-    await asyncio.get_running_loop().connect_read_pipe(
-        lambda: asyncio.StreamReaderProtocol(lines), sys.stdin
-    )
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
     while await lines.readline():
         rows = await inventory.read("SELECT name FROM item ORDER BY name")
         print(f"{number} sees {[name for (name,) in rows.rows]}", flush=True)

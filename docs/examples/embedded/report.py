@@ -13,9 +13,7 @@ from dbaccessor import Database, Keyring, OutsideConnector
 async def main(folder: str, *members: str) -> None:
     addresses = dict(member.split("=") for member in members)
     keyring = Keyring(Path(folder)) if folder else None
-    connector = OutsideConnector(
-        lambda: addresses, cluster_uuid="inventory-1", keyring=keyring
-    )
+    connector = OutsideConnector(lambda: addresses, cluster_uuid="inventory-1", keyring=keyring)
     inventory = Database(connector, "inventory")
     try:
         items = await inventory.read("SELECT name, made_by FROM item ORDER BY name")
