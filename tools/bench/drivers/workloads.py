@@ -82,7 +82,7 @@ WORKLOADS: Final = {
     "point read beside a writer": Workload("read_row", beside_writer=True),
     "10,000 tuples": Workload("read_rows"),
     "10,000 named rows": Workload("read_rows", named_rows=True),
-    "Django page, one proof": Workload("show_page"),
+    "Django page": Workload("show_page"),
     "point read without local reads": Workload("read_row", on_leader=True),
     "10,000 named rows without local reads": Workload("read_rows", named_rows=True, on_leader=True),
     "remote autocommit": Workload("visit", "narrow", is_remote=True),
