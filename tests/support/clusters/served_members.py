@@ -132,7 +132,7 @@ class Served:
         """Wait until all members are ready and report a healthy cluster. Return the leader's number."""
         deadline = time.monotonic() + 120
         while None in (leaders := {self._leader_of(n) for n in range(3)}) or len(leaders) > 1:
-            assert time.monotonic() < deadline, leaders
+            assert time.monotonic() < deadline, json.dumps([status(self.root / str(n)) for n in range(3)])
             time.sleep(0.2)
         return self.addresses.index(leaders.pop())
 
