@@ -5,7 +5,6 @@ SQLite's own pragma would also change a LIKE in an index or a CHECK, and the ind
 
 from __future__ import annotations
 
-import itertools
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
@@ -13,7 +12,7 @@ from typing import Final
 from dbaccessor.dbapi import pragmas, rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dbapi.rewriting import Edit
-from dbaccessor.sql import statements, tokens
+from dbaccessor.sql import tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.tokens import Token
 
@@ -44,7 +43,7 @@ class CaseSensitiveLike(rewriting.Rewrite):
     def edits(self, sql: str, found: Sequence[Token]) -> Iterable[Edit]:
         if found[0].is_word("CREATE", "ALTER"):
             _check_definition("this definition", found)
-        if _has_quoted_call(found):
+        if rewriting.has_quoted_call(found, "LIKE"):
             raise NotSupportedError(_PLAIN_LIKE)
         return _as_glob(sql, found)
 
@@ -56,21 +55,11 @@ def check_schema(query: Callable[[str], Rows]) -> None:
 
 
 def _check_definition(name: str, sql_tokens: Sequence[Token]) -> None:
-    if any(token.is_word("LIKE") for token in sql_tokens) or _has_quoted_call(sql_tokens):
+    if any(token.is_word("LIKE") for token in sql_tokens) or rewriting.has_quoted_call(sql_tokens, "LIKE"):
         raise NotSupportedError(
             f"PRAGMA case_sensitive_like cannot apply to the LIKE in {name}, which is shared by all connections: use"
             " GLOB"
         )
-
-
-def _has_quoted_call(sql_tokens: Sequence[Token]) -> bool:
-    """Return whether the statement calls the function as `"like"(pattern, text)`."""
-    return any(
-        (name.kind, name.text.upper()) == ("quoted", "LIKE")
-        and rewriting.is_sign(after, "(")
-        and not statements.is_table_name(sql_tokens, at)
-        for at, (name, after) in enumerate(itertools.pairwise(sql_tokens))
-    )
 
 
 def _as_glob(sql: str, sql_tokens: Sequence[Token]) -> Iterator[Edit]:

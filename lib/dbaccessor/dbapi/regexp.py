@@ -48,6 +48,8 @@ class Regexp(rewriting.Rewrite):
         return self._is_false_for_null
 
     def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:
+        if rewriting.has_quoted_call(found, REGEXP):
+            raise NotSupportedError(_PLAIN_REGEXP)
         # The SQL comments let `rewriting.original_name` distinguish the edits from the program's own text.
         padded = [*found, *[Token("end", "", -1, len(sql), len(sql))] * 3]
         for at in (at for at, token in enumerate(found) if token.is_word(REGEXP)):

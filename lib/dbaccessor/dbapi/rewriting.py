@@ -6,6 +6,7 @@ any other, so nothing here can bypass `dbaccessor.sql.statements`.
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -13,7 +14,7 @@ from typing import ClassVar, Final
 
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import tokens
+from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.tokens import Token
 from dbaccessor.sql.values import Value
 
@@ -175,6 +176,16 @@ def call_with_two_arguments(found: Sequence[Token], at: int) -> tuple[Token, Tok
         if (token.kind, token.text, token.depth) == ("other", ",", found[at].depth + 1):
             commas.append(token)
     return None
+
+
+def has_quoted_call(sql_tokens: Sequence[Token], function: str) -> bool:
+    """Return whether the statement calls `function` by its quoted name, as in `"like"(pattern, text)`."""
+    return any(
+        (name.kind, name.text.upper()) == ("quoted", function.upper())
+        and is_sign(after, "(")
+        and not statements.is_table_name(sql_tokens, at)
+        for at, (name, after) in enumerate(itertools.pairwise(sql_tokens))
+    )
 
 
 def is_sign(token: Token, signs: str) -> bool:

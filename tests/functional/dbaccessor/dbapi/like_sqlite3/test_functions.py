@@ -26,6 +26,13 @@ def test_the_regexp_of_peewee_4_is_false_for_null(same, peewee):
     same(story)
 
 
+def test_a_quoted_call_of_the_regexp_of_peewee_4_is_refused(db, peewee):
+    db.create_function("regexp", 2, peewee["regexp"])
+
+    with pytest.raises(dbapi.NotSupportedError, match="REGEXP"):
+        db.execute("""SELECT "regexp"('x', NULL)""")
+
+
 @pytest.mark.parametrize(
     ("name", "count", "use", "other"),
     [("current_timestamp", 0, "CURRENT_TIMESTAMP", "'current_timestamp'"), ("->>", 2, "'[1]' ->> 0", "'[1]' -> 0")],
