@@ -17,6 +17,7 @@ from dbaccessor.sql.values import Value
 
 # One request carries at most this much. A longer transaction sends its writes in parts, so that COMMIT stays quick.
 MAX_WRITES: Final = 1000
+MAX_ROWS: Final = 4000  # Changing many more could use up `overlay.MAX_CPU_SECONDS`.
 MAX_WRITE_BYTES: Final = 1 << 20
 MAX_INPUT_BYTES: Final = 512 << 10  # Inputs are sent as one value, which a leader may limit to 1 MiB.
 
@@ -117,6 +118,7 @@ class UnsentWrites:
         self._writes: list[tuple[str, Sequence[Value]]] = []
         self._inputs = bytearray()
         self._bytes = 0
+        self._rows = 0
         self._digest = 0
 
     def __len__(self) -> int:
@@ -124,7 +126,7 @@ class UnsentWrites:
 
     def has_room_for(self, call: Call) -> bool:
         has_room = len(self) < MAX_WRITES and self._bytes + len(call.request) <= MAX_WRITE_BYTES
-        return has_room and len(self._inputs) <= MAX_INPUT_BYTES
+        return has_room and self._rows < MAX_ROWS and len(self._inputs) <= MAX_INPUT_BYTES
 
     def obstacle(self, call: Call) -> str | None:
         """Return why this call cannot be added, or None if it can."""
@@ -137,7 +139,8 @@ class UnsentWrites:
             return "a statement may end in an unterminated comment"
         return None
 
-    def add(self, call: Call, effect: Effect) -> None:
+    def add(self, call: Call, effect: Effect, row_count: int) -> None:
+        self._rows += row_count
         self._digest = effect.digest
         if not effect.is_undone:
             self._writes.append((call.sql, call.params))

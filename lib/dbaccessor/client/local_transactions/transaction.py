@@ -233,7 +233,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             return None
         self._unsent.latest_time = pooled.connection.latest_time
         if statement.kind is not Kind.READ:
-            self._unsent.add(call, pooled.connection.effect)
+            row_count = outcome.rows_affected if isinstance(outcome, Result) else 0
+            self._unsent.add(call, pooled.connection.effect, row_count)
         return outcome
 
     def _run_with_definitions(self, connection: SyncConnection, query: QueryWithDefinitions) -> Outcome:

@@ -113,6 +113,17 @@ def test_the_rows_of_a_generator_travel_in_parts(site, round_trips, monkeypatch)
     assert site.titles() == ["home", *(f"page {n}" for n in range(100))]
 
 
+def test_writes_that_change_many_rows_travel_in_parts(site, round_trips, monkeypatch):
+    monkeypatch.setattr(leader_requests, "MAX_ROWS", 50)
+    with site.db.transaction():
+        for part in range(5):
+            site.db.execute(f"{COUNT_TO.format(30)} INSERT INTO page (title) SELECT ? || i FROM n", [f"part {part}: "])
+        assert obstacle(site.db) is None
+
+    assert len(round_trips) == 4
+    assert len(site.titles()) == 151
+
+
 def test_a_slow_write_moves_the_transaction(site, monkeypatch):
     monkeypatch.setattr(overlay, "MAX_CPU_SECONDS", 0.001)
     with site.db.transaction():
