@@ -6,7 +6,6 @@ The alternative scheme `sqlite+dbaccessor` is for programs that choose their SQL
 from __future__ import annotations
 
 import functools
-import re
 import sqlite3
 from collections.abc import Callable
 from typing import Any, Final
@@ -19,15 +18,13 @@ from sqlalchemy.engine import URL, Connection, Engine
 from dbaccessor import dbapi
 from dbaccessor.dbapi import conversion
 from dbaccessor.dqlite import udf_loader
+from dbaccessor.frameworks import combined_flush
 from dbaccessor.frameworks.async_connection import ThreadedConnection
 from dbaccessor.sql import column_types, internal_tables
 
 # As with sqlite3, queries before a transaction's first write run outside it. SERIALIZABLE locks at the first query.
 # READ UNCOMMITTED is the same as READ COMMITTED, as it is for a SQLite file without a shared cache.
 _LEVELS: Final = ("READ COMMITTED", "READ UNCOMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
-# Any other expression might depend on the rows that were inserted before.
-_PLAIN_VALUES: Final = re.compile(r"((\?|CURRENT_TIMESTAMP)(, |$))+")
-_MAX_COMBINED_BYTES: Final = 1 << 20
 
 
 def _boolean(text: str) -> bool:
@@ -61,37 +58,12 @@ def _as_integer(number: str) -> str:
     return f"iif({number} BETWEEN -9e18 AND 9e18, CAST({number} AS INTEGER), {number})"
 
 
-def _refers_to_itself(table: Any) -> bool:
-    return any(table.name in key.target_fullname.split(".")[-2:-1] for key in table.foreign_keys)
-
-
-def _size(row: Any) -> int:
-    return sum(len(value) if isinstance(value, str | bytes | bytearray | memoryview) else 8 for value in row)
-
-
 class _Compiler(SQLiteCompiler):
     locks = False
-    combines_rows = False
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
-        """Let a flush insert many objects with one statement, even if the database generates their keys.
-
-        SQLAlchemy sends them one at a time, because SQLite doesn't promise the order of RETURNING's rows. Our engine
-        returns them in the order of the VALUES clause.
-        """
         super().__init__(*arguments, **options)
-        insert = self._insertmanyvalues
-        if (
-            insert is not None
-            and self.implicit_returning
-            and insert.sort_by_parameter_order
-            and insert.sentinel_columns is None
-            and not insert.includes_upsert_behaviors
-            and _PLAIN_VALUES.fullmatch(insert.single_values_expr)
-            and not _refers_to_itself(self.statement.table)  # A later row could hide a violation of the foreign key.
-        ):
-            self._insertmanyvalues = insert._replace(sort_by_parameter_order=False)
-            self.combines_rows = True
+        self.combines_rows = combined_flush.enable(self)
 
     def for_update_clause(self, select: Any, **kw: Any) -> str:
         self.locks = True
@@ -114,14 +86,13 @@ class _Context(SQLiteExecutionContext):
             connection._lock_at_next_statement()
         if getattr(self.compiled, "combines_rows", False):
             # In autocommit mode, the rows before a failing one must stay.
-            self._limit_page_size(
-                _MAX_COMBINED_BYTES // max(1, *map(_size, self.parameters)) if is_transactional else 1
+            max_rows = combined_flush.max_rows(self.parameters) if is_transactional else 1
+            page_size = self.execution_options.get(
+                "insertmanyvalues_page_size", self.dialect.insertmanyvalues_page_size
             )
-
-    def _limit_page_size(self, row_count: int) -> None:
-        name = "insertmanyvalues_page_size"
-        requested_count = self.execution_options.get(name, self.dialect.insertmanyvalues_page_size)
-        self.execution_options = self.execution_options.union({name: max(1, min(row_count, requested_count))})
+            self.execution_options = self.execution_options.union(
+                {"insertmanyvalues_page_size": min(max_rows, page_size)}
+            )
 
     def create_server_side_cursor(self) -> Any:
         return self.create_default_cursor()

@@ -395,7 +395,7 @@ def test_a_flush_combines_its_inserts_and_gives_each_object_its_own_key(url, set
 
 
 def test_a_flush_of_large_values_is_split_by_size(url):
-    insert_count, notes, stored = flush_notes(url, [str(n) * 400_000 for n in range(5)])
+    insert_count, notes, stored = flush_notes(url, [str(n) * 100_000 for n in range(5)])
 
     assert insert_count == 3
     assert notes == stored
@@ -415,3 +415,32 @@ def test_a_flush_whose_rows_depend_on_each_other_matches_a_file(url, make_argume
         return flush_notes(url, **{"texts": "abc", **make_arguments()}, setup=["PRAGMA foreign_keys = ON"])
 
     assert flush(url) == flush("sqlite://")
+
+
+def test_a_flush_sends_adapted_values_one_at_a_time(url):
+    class Document:
+        def __conform__(self, protocol):
+            return f"document {id(self)}"
+
+    insert_count, _, stored = flush_notes(url, [Document(), Document(), Document()])
+
+    assert (insert_count, len(stored)) == (3, 3)
+
+
+def test_a_flush_accepts_a_foreign_key_to_a_name_with_a_dot(url):
+    user = sa.Table("app.user", sa.MetaData(), sa.Column("id", sa.Integer, primary_key=True))
+
+    insert_count, _, stored = flush_notes(url, "abc", columns=[sa.Column("author", sa.ForeignKey(user.c.id))])
+
+    assert (insert_count, len(stored)) == (1, 3)
+
+
+def test_a_failed_bulk_insert_keeps_its_earlier_rows(engine):
+    insert = sa.insert(Shop).returning(Shop, sort_by_parameter_order=True)
+
+    with orm.Session(engine) as session:
+        with pytest.raises(sa.exc.IntegrityError):
+            session.execute(insert, [{"name": name} for name in "abcb"])
+        session.commit()
+
+        assert session.scalars(sa.select(Shop.name).order_by(Shop.id)).all() == ["first", "a", "b", "c"]

@@ -113,7 +113,7 @@ CHANGES = (
     ),
     Change(
         "a flush accepts a reference to a row that it inserts later",
-        "dbaccessor.frameworks.dialect:_refers_to_itself",
+        "dbaccessor.frameworks.combined_flush:_may_refer_to_itself",
         "lambda table: False",
         "tests/functional/dbaccessor/frameworks/test_sqlalchemy.py::test_a_flush_whose_rows_depend_on_each_other_matches_a_file",
     ),
