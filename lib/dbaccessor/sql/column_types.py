@@ -1,10 +1,6 @@
 """Declares BOOLEAN, DATE, DATETIME and TIMESTAMP columns as `BOOLEAN(0)` and so on. SQLite ignores the number.
 
-libdqlite sends the values of columns with exactly these types in a special form. NULL then arrives as 0 or '', and a
-value that does not fit the form aborts the node.
-
-The abort is in `value_type`. It happens for text or a real in a BOOLEAN column, and for a real or a blob in the others.
-The row stays in the database, so reading it again crashes the next leader.
+libdqlite sends the values of columns with exactly these types in a special form. NULL then arrives as 0 or ''.
 
 Versions: all
 Test: tests/functional/dbaccessor/dqlite/test_sql_features.py

@@ -1,9 +1,7 @@
-"""Checks every SQL statement and database name before it is sent, because some would crash the node.
+"""Checks every SQL statement and database name before it is sent, and determines how to send the statement.
 
-docs/reference/database.md lists what is refused, and why.
-
-An INSERT with RETURNING in an Exec request fails, and the node then aborts at the next write (`vfsMainFileShmLock`) or
-at the disconnect (`vfsMainFileClose`). SQLite runs `PRAGMA delete_database` while it compiles it, even with EXPLAIN.
+docs/reference/database.md lists what is refused, and why. The engine protects itself from every client
+(engine/src/confinement.c, engine/src/budget.c), but these checks give clearer errors.
 """
 
 from __future__ import annotations
@@ -23,13 +21,13 @@ from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.tokens import Token, each, split, target
 from dbaccessor.sql.values import Value
 
-# The allowed database names. "" and ":memory:" would crash the node; "X-wal" and "X-journal" would open X.
+# The allowed database names. SQLite gives "" and ":memory:" a special meaning, and "X-wal" and "X-journal" belong to X.
 _DATABASE: Final = re.compile(r"(?!.*-(?:journal|shm|wal)$)[A-Za-z0-9][A-Za-z0-9._-]{0,127}", re.IGNORECASE)
-# SQLite compiles a chain of common table expressions by recursion, without a limit, and overflows the node's stack.
+# SQLite compiles a chain of common table expressions by recursion, and has no limit of its own.
 MAX_COMMON_TABLES: Final = 2000
 # Their subqueries deepen that recursion, which takes quadratic time. This limits the sum of their depths.
 MAX_SUBQUERY_LEVELS: Final = 4000
-# FTS5 evaluates a chain of NOT by recursion. SQLite 3.40 has no limit for it, and overflows the node's stack.
+# FTS5 evaluates a chain of NOT by recursion.
 MAX_NEGATIONS: Final = 50_000
 _NEGATION: Final = re.compile(r"\bNOT\b")
 DATE_FUNCTIONS: Final = frozenset({"DATE", "TIME", "DATETIME", "JULIANDAY", "UNIXEPOCH", "STRFTIME"})
@@ -109,7 +107,7 @@ class Statement:
         return values
 
     def check_values(self, values: Sequence[Value]) -> None:
-        """Raise Refused if the statement would crash the node with these values."""
+        """Raise Refused if a full-text search with these values has too many NOT operators."""
         if self.searches:
             _check_negations((self.sql, *values))
 

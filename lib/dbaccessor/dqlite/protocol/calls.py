@@ -30,7 +30,7 @@ class Call:
         if statement.kind is Kind.READ:
             self.request = encode_query(self.sql, values)
         elif statement.returning:
-            # Send it as a query, because EXEC_SQL would abort the node. An empty statement then fetches the counts.
+            # Send it as a query, because EXEC_SQL would discard the rows. An empty statement then fetches the counts.
             self.request = encode_query(self.sql, values) + _COUNTS
         else:
             self.request = encode(wire.Request(RequestType.EXEC_SQL, (0, self.sql), values, _MARKS.get(self.sql, 0)))
