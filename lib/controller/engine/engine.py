@@ -1,6 +1,6 @@
 """The dependency engine: runs every worker whose inputs are available, and restarts a worker when an input changes.
 
-There is one rule: when a worker starts or exits, the engine *bounces* every worker that has it as an input. A bounce
+There is one rule: when a worker starts or exits, every worker that has it as an input is *bounced*. A bounce
 restarts a running worker and starts a stopped one. A worker is started even if its inputs are missing. It then raises
 Missing when it requests such an input, and stays stopped until the next bounce. The dependency engine therefore needs
 neither a start order nor a record of which inputs are available.

@@ -79,7 +79,7 @@ class Target(Protocol):
 
     @property
     def has_series(self) -> bool:
-        """Whether `run_series` is available."""
+        """Whether `run_series` is available. In a job it is not, so only multi-row INSERTs combine writes."""
 
     def stays_on_replica(self, write_count: int) -> bool:
         """Return whether this many writes should run on the replica, one by one, rather than joined on the leader."""
