@@ -115,7 +115,7 @@ stop-service:
     Stop this unit's controllerd for maintenance. It stays stopped across hooks and reboots until you run
     `start-service`. Scheduled job runs in progress get up to ten minutes to finish first. To stop several units, name
     them all in one command. If half or more of the voters are stopped, the cluster rejects writes; the `careful` result
-    warns about this.
+    warns about this, but only counts the voters that had already stopped.
   additionalProperties: false
 start-service:
   description: |

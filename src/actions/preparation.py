@@ -65,9 +65,9 @@ def quorum_warning(status: Status | str) -> str | None:
         return None
     if not cluster.has_quorum_without_this_member:
         return "quorum is lost: reads and writes will fail until you start this unit or another voter"
-    return (
-        "stopping one more voter would lose the quorum" if cluster.may_lose == 1 and len(cluster.members) <= 3 else None
-    )
+    if cluster.may_lose == 1 and len(cluster.members) <= 3:
+        return "stopping one more voter loses the quorum: if this command names another one, reads and writes now fail"
+    return None
 
 
 def _find_cluster_problem(cluster: Cluster | None) -> str | None:
