@@ -88,9 +88,9 @@ options:
     type: string
     default: ""
     description: |
-      Job settings in YAML, such as `{census: {url: "https://example.com", limit: 10}}`. Jobs receive each value as a
-      string, exactly as written. Changes apply from the next run, and restart jobs that have no schedule. To load the
-      settings from a file, run `juju config APP job-settings=@FILE`.
+      Job settings in YAML, such as `{census: {url: "https://example.com", limit: 10}}`. Each value is taken exactly as
+      written, and converted to the type of the job's default. Changes apply from the next run, and restart jobs that
+      have no schedule. To load the settings from a file, run `juju config APP job-settings=@FILE`.
   job-secrets:
     type: secret
     description: |

@@ -172,7 +172,7 @@ class DbAccessor:
     ) -> Manifest:
         """Write a consistent backup of `databases` (None for all) to `file`, and return its manifest.
 
-        docs/how-to/backup.md describes the format. An existing file is only replaced once the new one is complete and
+        docs/reference/files.md describes the format. An existing file is only replaced once the new one is complete and
         verified. The deadline applies only to listing the databases, not to copying them. Raises Refused for an unknown
         database, NotReady if there is no leader, OSError and `dbaccessor.backup.archive.BadArchive`.
         """

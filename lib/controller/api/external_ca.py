@@ -1,6 +1,6 @@
 """Creates the request for an API certificate from an external CA, and validates the certificate before it is used.
 
-docs/how-to/certificates.md describes which clients get this certificate.
+docs/explanation/security.md describes which clients get this certificate.
 """
 
 from __future__ import annotations

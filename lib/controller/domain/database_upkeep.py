@@ -46,7 +46,10 @@ async def restore(databases: Databases, file: str, database: str, name: str, con
     """
     namespaces.check_name(name)
     if not (database.startswith(PREFIX) and name.startswith(PREFIX)):
-        raise errors.Refused(f"{database} is not an application database: the name must begin with {PREFIX}")
+        raise errors.Refused(
+            f"{database} is not an application database, whose name must begin with {PREFIX}: restore the whole backup,"
+            " or copy rows from it with `dbaccessor export`"
+        )
     controller = databases.database(CONTROLLER)
     async with loading.open_backup(Path(file), database) as (manifest, source):
         backup_records = await asyncio.to_thread(application_databases.read_from_backup, Path(file))

@@ -25,6 +25,7 @@ from dbaccessor.sql import column_types, internal_tables
 # As with sqlite3, queries before a transaction's first write run outside it. SERIALIZABLE locks at the first query.
 # READ UNCOMMITTED is the same as READ COMMITTED, as it is for a SQLite file without a shared cache.
 _LEVELS: Final = ("READ COMMITTED", "READ UNCOMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
+_PAGE_SIZE: Final = "insertmanyvalues_page_size"
 
 
 def _boolean(text: str) -> bool:
@@ -87,12 +88,8 @@ class _Context(SQLiteExecutionContext):
         if getattr(self.compiled, "combines_rows", False):
             # In autocommit mode, the rows before a failing one must stay.
             max_rows = combined_flush.max_rows(self.parameters) if is_transactional else 1
-            page_size = self.execution_options.get(
-                "insertmanyvalues_page_size", self.dialect.insertmanyvalues_page_size
-            )
-            self.execution_options = self.execution_options.union(
-                {"insertmanyvalues_page_size": min(max_rows, page_size)}
-            )
+            page_size = self.execution_options.get(_PAGE_SIZE, self.dialect.insertmanyvalues_page_size)
+            self.execution_options = self.execution_options.union({_PAGE_SIZE: min(max_rows, page_size)})
 
     def create_server_side_cursor(self) -> Any:
         return self.create_default_cursor()
