@@ -4,6 +4,7 @@ from pathlib import Path
 
 import charm_files
 import pytest
+import related_writer
 from deployment import APP, Deployment
 
 from samples import releases
@@ -14,13 +15,16 @@ pytestmark = pytest.mark.long
 WITH_AN_UNUSED_VOLUME = "6fb2aac9"
 
 
-def test_three_units_are_refreshed(deployment: Deployment, tmp_path: Path):
-    deployment.deploy(3, charm_files.released(deployment.charm, tmp_path, releases.COMMITS[releases.PREVIOUS]))
+def test_three_units_are_refreshed_while_an_application_writes(deployment: Deployment, tmp_path: Path):
+    released = charm_files.released(deployment.charm, tmp_path, releases.COMMITS[releases.PREVIOUS])
+    deployment.deploy(3, released)
+    related_writer.relate(deployment, released, tmp_path)
     before = deployment.started_at()
 
-    deployment.juju.refresh(APP, path=deployment.charm)
+    with related_writer.writing(deployment, tmp_path):
+        deployment.juju.refresh(APP, path=deployment.charm)
+        deployment.wait_for_restarts(before)
 
-    deployment.wait_for_restarts(before)
     deployment.check_rows()
     assert [unit.open_ports for unit in deployment.units().values()] == [["17070/tcp"]] * 3
 

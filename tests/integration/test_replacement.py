@@ -1,69 +1,21 @@
 """Two of three units are replaced while a related application writes."""
 
-import contextlib
-import json
 import re
-import subprocess
-import time
-from collections.abc import Iterator
 from pathlib import Path
 
-import charm_files
 import pytest
+import related_writer
 from deployment import APP, Deployment, until
 from machines import ON_LOCALJUJU
 
-from demo import history
-
 pytestmark = pytest.mark.long
-
-NOTEBOOK = "notebook/0"
-_CHARM = "/var/lib/juju/agents/unit-notebook-0/charm"
 
 
 @pytest.fixture(scope="module")
 def related(three_units: Deployment, tmp_path_factory: pytest.TempPathFactory) -> Deployment:
-    juju = three_units.juju
     three_units.stop_writing()
-    juju.deploy(charm_files.notebook(three_units.charm, tmp_path_factory.mktemp("notebook")))
-    juju.integrate("notebook", f"{APP}:controller")
-    until("the application has its database", lambda: juju.status().apps["notebook"].is_active)
-    three_units.settle(3)
-    three_units.on(NOTEBOOK, "mkdir", "/srv/demo")
-    three_units.copy(Path(history.__file__), NOTEBOOK, "/srv/demo")
-    three_units.copy(charm_files.ROOT / "tests/support/fault_run/application.py", NOTEBOOK, "/srv")
+    related_writer.relate(three_units, three_units.charm, tmp_path_factory.mktemp("notebook"))
     return three_units
-
-
-def program(role: str) -> list[str]:
-    return ["env", f"PYTHONPATH={_CHARM}/lib", f"{_CHARM}/venv/bin/python", "/srv/application.py", role]
-
-
-@contextlib.contextmanager
-def writing(deployment: Deployment, folder: Path) -> Iterator[None]:
-    """Run the application during the block. It must get no error, and lose no row."""
-    deployment.on(NOTEBOOK, *program("create"))
-    files = {role: folder / f"{role}.jsonl" for role in ("writer", "visitor")}
-    with contextlib.ExitStack() as stack:
-        for role, file in files.items():
-            command = deployment.machines.command(NOTEBOOK, program(role))
-            stack.enter_context(
-                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=stack.enter_context(file.open("wb")))
-            )
-        until("the first writes", lambda: all(file.stat().st_size for file in files.values()))
-        yield
-        finished_at = time.monotonic()
-        until("the last writes", lambda: all(read_attempts(file)[-1].sent > finished_at for file in files.values()))
-    attempts = [attempt for file in files.values() for attempt in read_attempts(file)]
-    outage_ms = history.gap_ms(read_attempts(files["writer"]), history.Outage(0, finished_at))
-    print(f"{len(attempts)} writes; the longest outage was {outage_ms} ms")
-    assert [attempt.reason for attempt in attempts if attempt.reason] == []
-    rows = dict(json.loads(deployment.on(NOTEBOOK, *program("rows")))["counts"])
-    assert history.judge(attempts, rows).wrong == {}
-
-
-def read_attempts(file: Path) -> list[history.Attempt]:
-    return history.attempts(history.parse(file.read_bytes()))
 
 
 def choose_survivor(deployment: Deployment) -> tuple[str, set[str]]:
@@ -83,7 +35,7 @@ def test_replacing_units_as_documented_keeps_three_voters(related: Deployment, t
     survivor, leaving = choose_survivor(related)
     earlier = len(voter_counts(related, survivor))
 
-    with writing(related, tmp_path):
+    with related_writer.writing(related, tmp_path):
         related.juju.add_unit(APP, num_units=2)
         related.wait("five active units", lambda units: sum(unit.is_active for unit in units.values()) == 5)
         related.juju.remove_unit(*leaving)
@@ -96,7 +48,7 @@ def test_replacing_units_as_documented_keeps_three_voters(related: Deployment, t
 def test_application_writes_while_units_are_replaced_back_to_back(related: Deployment, tmp_path: Path):
     _, leaving = choose_survivor(related)
 
-    with writing(related, tmp_path):
+    with related_writer.writing(related, tmp_path):
         related.juju.add_unit(APP, num_units=2)
         related.juju.remove_unit(*leaving)
         related.wait("the old units are gone", leaving.isdisjoint)
@@ -107,7 +59,7 @@ def test_application_writes_while_running_units_are_forced_out_for_a_stuck_one(r
     juju = related.juju
     survivor, leaving = choose_survivor(related)
 
-    with writing(related, tmp_path):
+    with related_writer.writing(related, tmp_path):
         stuck = add_stuck_unit(related)
         if juju.version().major < 4:
             juju.remove_unit(*leaving, force=True)
