@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import asyncio
 import contextlib
 import gzip
@@ -17,6 +18,9 @@ from clusters.loopback import Cluster
 from clusters.offline import database, hactl
 from dbaccessor import DbAccessor
 from dbaccessor.modes import Mode
+from dbaccessor.state import commit_record
+from dbaccessor.state.store import Store
+from message_facts import has_facts
 from system import private_network
 
 RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
@@ -126,10 +130,14 @@ def test_a_released_backup_is_restored_with_every_value(cluster: Cluster, folder
     ]
 
 
+def unpack(sample: Path, directory: Path) -> None:
+    directory.mkdir(mode=0o700)
+    subprocess.run(["tar", "xf", sample, "-C", directory], check=True)
+
+
 def unpack_members_of_connect(folder: Path, root: Path) -> None:
     for n in range(3):
-        (root / str(n)).mkdir(mode=0o700)
-        subprocess.run(["tar", "xf", folder / f"connect-{n}.tar.gz", "-C", root / str(n)], check=True)
+        unpack(folder / f"connect-{n}.tar.gz", root / str(n))
 
 
 CONNECT = """
@@ -303,6 +311,152 @@ def test_released_members_keep_their_shared_commits_and_their_redirected_paths(t
 
     assert "redirected buy café False" in lines
     assert not list(program.iterdir())
+
+
+def test_members_from_0_11_0_keep_their_commit_index(tmp_path: Path):
+    """Member 2 was killed, so its log is in an open segment."""
+    unpack_members_of_connect(RELEASED / "format-9", tmp_path)
+
+    for n in range(3):
+        committed = commit_record.read(tmp_path / str(n), Store(tmp_path / str(n)).identity())
+
+        assert (committed.index, committed.term) == (44, 1)
+
+
+# `catalogue` was imported into the running cluster. The import of `orders` was killed after the first of two tables.
+# The watch log of `account` has a pending entry for row 2, which an INSERT OR IGNORE left behind.
+WITH_IMPORTS = """
+import asyncio, contextlib, pathlib, sqlite3, sys, time
+import dbaccessor.sqlite3
+from dbaccessor import dbapi
+from dbaccessor.cli import entry_point
+from clusters.embedded_members import Members
+
+def rows(name, sql):
+    with contextlib.closing(dbaccessor.connect(member, database=name, autocommit=True)) as db:
+        return db.execute(sql).fetchall()
+
+def read_notes(**cluster):
+    notes = root / "program" / "notes.db"
+    with dbaccessor.sqlite3.redirect({notes: "notes"}, **cluster), contextlib.closing(sqlite3.connect(notes)) as db:
+        return db.execute("SELECT * FROM note").fetchall()
+
+def refusal(function, *arguments, **options):
+    try:
+        function(*arguments, **options)
+    except (dbapi.Error, sqlite3.Error) as error:
+        return str(error)
+    return ""
+
+async def replace_and_watch():
+    async with await dbaccessor.connect_async(member) as database:
+        # A backup has no watch log. On the disks, no watch starts before the write, so the stored triggers log it.
+        position = "1-80D08E4B3566" if source == "disks" else await database.watch("account").start()
+        await database.execute("REPLACE INTO account VALUES (4, 'bob', 4.5)")
+        changes = []
+        async with asyncio.timeout(30):
+            async for change in database.watch("account", after=position):
+                changes.append(f"{change.operation} {change.key[0]}")
+                if change.key == (4,):
+                    return changes
+
+def wait_for_index_check():
+    major, minor, patch = map(int, rows("controller", "SELECT sqlite_version()")[0][0].split("."))
+    deadline = time.monotonic() + 30
+    while (recorded := rows("controller", "PRAGMA user_version")) != [(major * 1_000_000 + minor * 1000 + patch,)]:
+        assert time.monotonic() < deadline, recorded
+        time.sleep(0.1)
+
+root, backup, source = pathlib.Path(sys.argv[1]), *sys.argv[2:]
+member = root / "2"
+options = {"secret": None, "members": ["a=127.0.0.1", "b=127.0.0.2", "c=127.0.0.3"]}
+with Members(root) as members:
+    members.addresses = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
+    if source == "backup":  # The backup lacks the partial content of `orders`.
+        assert entry_point.main(["restore", str(root / "1"), backup, "--put-aside", "--partial"]) == 0
+    members.form(**options)
+    status = members.wait_for_status(2, lambda status: status["cluster"] and status["cluster"]["health"] == "healthy")
+    wait_for_index_check()
+    indexed = "SELECT id FROM account INDEXED BY account_rounded WHERE round(balance, 2) = round(2.675, 2)"
+    found = {
+        "cluster": status["cluster"]["id"],
+        "released": rows("main", "SELECT * FROM released"),
+        "accounts": rows("main", "SELECT * FROM account"),
+        "indexed": rows("main", indexed),
+        "changes": asyncio.run(replace_and_watch()),
+        "catalogue": rows("catalogue", "SELECT * FROM product"),
+        "other cluster": refusal(read_notes, directory=root / "other", address="127.0.0.4"),
+        "notes": read_notes(directory=member),
+        "reserved": rows("controller", "SELECT * FROM namespace_import"),
+        "creation": refusal(dbaccessor.connect, **members.arguments(2) | options, database="orders", start_seconds=2),
+    }
+    assert entry_point.main(["import", "--database", "orders", str(member), str(root / "orders.db")]) == 0
+    found["orders"] = rows("orders", "SELECT * FROM early UNION ALL SELECT * FROM late")
+    found["still reserved"] = rows("controller", "SELECT * FROM namespace_import")
+print(found)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("source", "earlier_changes"),
+    [("disks", ["insert 1", "insert 2", "delete 1", "insert 3"]), ("backup", [])],
+    ids=["disks", "backup"],
+)
+def test_members_from_0_11_0_keep_their_imports_watches_and_marker(tmp_path: Path, source, earlier_changes):
+    folder = RELEASED / "format-9"
+    unpack_members_of_connect(folder, tmp_path)
+    unpack(folder / "redirect.tar.gz", tmp_path / "program")
+    with contextlib.closing(sqlite3.connect(tmp_path / "orders.db")) as db:
+        db.executescript("CREATE TABLE early AS SELECT 2, 'tea'; CREATE TABLE late AS SELECT 3, 'milk'")
+
+    output = private_network.run_isolated(WITH_IMPORTS, tmp_path, folder / "connect-backup.tar.gz", source)
+
+    found = ast.literal_eval(output.splitlines()[-1])
+    assert found["cluster"] == "e9260decfca1bd99"
+    assert found["released"] == VALUES
+    assert found["accounts"] == [(2, "bob", 2.675), (3, "ann", 3.5)]
+    assert found["indexed"] == [(2,)]
+    assert found["changes"] == [*earlier_changes, "delete 2", "insert 4"]
+    assert found["notes"] == [("buy café",)]
+    assert has_facts(found["other cluster"], "notes.db", "e9260decfca1bd99")
+    assert found["catalogue"] == [(1, "café")]
+    assert found["reserved"] == [("orders", "import-16a6a06945648502")]
+    assert found["creation"], "a program created the reserved database"
+    assert (found["orders"], found["still reserved"]) == ([(2, "tea"), (3, "milk")], [])
+
+
+# This member bootstrapped a cluster on a new disk, and its former cluster then contacted it. The sample has no `tls/`.
+CLAIMED = """
+import pathlib, sys
+import dbaccessor
+from dbaccessor.cli import entry_point
+from clusters.embedded_members import Members
+
+def find_claims(status):
+    return [problem["parameters"]["id"] for problem in status["problems"] if problem["code"] == "claimed"]
+
+root = pathlib.Path(sys.argv[1])
+with Members(root) as members:
+    members.addresses = ["127.0.0.1"]
+    members.start(0)
+    status = members.wait_for_status(0, lambda status: find_claims(status) or status["state"] == "serving")
+    print(status["state"], *find_claims(status))
+    members.kill(0)
+
+    assert entry_point.main(["recover", str(root / "0"), "--apply"]) == 0
+    members.form()
+    print(dbaccessor.connect(root / "0").execute("SELECT * FROM released").fetchall())
+"""
+
+
+@pytest.mark.long
+def test_a_claimed_member_from_0_11_0_stays_stopped_until_it_is_recovered(tmp_path: Path):
+    unpack(RELEASED / "format-9" / "claimed.tar.gz", tmp_path / "0")
+
+    lines = private_network.run_isolated(CLAIMED, tmp_path).splitlines()
+
+    assert (lines[0], lines[-1]) == ("waiting 127.0.0.3", str(VALUES))
 
 
 ON_THE_ENGINE = """

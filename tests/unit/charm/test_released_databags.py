@@ -53,3 +53,16 @@ def test_a_newer_leader_continues_a_replacement_that_0_8_0_began(dying: set[str]
         (),
     )
     assert {"0", "1", "2", "3"} <= set(final.app.departed)
+
+
+@pytest.mark.parametrize(
+    ("file", "lost_on"), [("lost-databags.yaml", "2027-01-05"), ("databags.yaml", "")], ids=["empty", "restored"]
+)
+def test_a_loss_that_0_11_0_recorded_lasts_until_a_unit_reports_a_restore(file: str, lost_on: str):
+    """controller/1 started an empty cluster, and later restored a backup of the lost one."""
+    app, _ = read_databags(RELEASED / "format-9" / "lost-databags.yaml")
+    _, units = read_databags(RELEASED / "format-9" / file)
+
+    proposal = topology.propose(topology.View(app, units, topology.Goal(frozenset(units))), lambda: "a new cluster")
+
+    assert (proposal.app.cluster_uuid, proposal.app.data_lost_on) == (app.cluster_uuid, lost_on)

@@ -32,12 +32,12 @@ from dbaccessor.network.tls import grants
 from samples import job_files
 
 def ask(path, **body):
-    status, answer = cluster.request(0, "POST" if body else "GET", path, 25, body or None)
+    status, answer = cluster.request(first, "POST" if body else "GET", path, 25, body or None)
     assert status == 200, answer
     return answer
 
 def show(subcommand):
-    return hactl.run(cluster.state_dir(0), subcommand).stdout
+    return hactl.run(cluster.state_dir(first), subcommand).stdout
 
 def rows(name, sql):
     return [tuple(row) for row in ask("/sql", namespace=name, sql=sql)["rows"]]
@@ -56,30 +56,31 @@ def runs(name):
     return ask("/jobs/runs", name=name, limit=500)["runs"][::-1]
 
 folder, source, packages, *hosts = pathlib.Path(sys.argv[1]), *sys.argv[2:]
-prefix = "replacing" if source == "replacing" else "charm"
+prefix = source if source in ("replacing", "lost") else "charm"
 ids = sorted(int(file.name.removeprefix(f"{prefix}-").split(".")[0]) for file in folder.glob(f"{prefix}-*.tar.gz"))
+first = ids[0]
 with job_files.open_folder() as root, CutCluster(root, prefix="10.77.0") as cluster:
     cluster.address = lambda n: f"10.77.0.{hosts[ids.index(n)]}"
-    numbers = [0] if source.startswith("backup") else ids
+    numbers = [first] if source.startswith("backup") else ids
     if not source.startswith("backup"):
         for n in numbers:
             cluster.state_dir(n).mkdir(mode=0o700)
             subprocess.run(unpack(n), check=True)
             cluster.certify(n)
     else:
-        cluster.configure([0])
+        cluster.configure([first], **{"bootstrap-controller": str(first)})
         options = ["--new-cluster", *["--partial"] * (source == "backup-partial")]
-        restored = offline.hactl("restore", unzip(f"{source}.tar"), "--into", cluster.state_dir(0), *options)
+        restored = offline.hactl("restore", unzip(f"{source}.tar"), "--into", cluster.state_dir(first), *options)
         assert restored.returncode == 0 and packages in restored.stdout + restored.stderr, restored
         # The charm writes this file, so a backup lacks it.
-        subprocess.run([*unpack(0), "./job-settings.json"], check=True)
+        subprocess.run([*unpack(first), "./job-settings.json"], check=True)
     if source == "replacing":  # Copied directories would wait for the two controllers that the sample lacks.
         recovered = offline.hactl("recover", *map(cluster.state_dir, ids), "--into", cluster.state_dir(5), "--apply")
         assert recovered.returncode == 0, recovered
     cluster.start(*numbers)
     cluster.wait(lambda: cluster.serving(*numbers), "all serve")
     cluster.wait(lambda: re.search("up to date|failed: plugin census", show("workers")), "the workers are loaded")
-    cluster.wait(lambda: cluster.status(0).get("workers", {}).get("ready"), "the workers are ready")
+    cluster.wait(lambda: cluster.status(first).get("workers", {}).get("ready"), "the workers are ready")
 """
 # This reads what the samples of 0.1.0 to 0.4.0 have, where a later one only adds to an earlier one.
 FIRST_FORMATS = """
@@ -187,6 +188,58 @@ AFTER_A_PARTIAL_RESTORE = """
         "paused": {job["name"]: job["state"] == "paused" for job in ask("/jobs", name="")["jobs"]},
         "dust": rows("job-dust", "SELECT * FROM dust"),
     }
+"""
+# The sample of 0.11.0 lacks the key of `shop`'s credential, so this issues another one for the same database.
+WITH_A_CREDENTIAL = """
+    import contextlib, datetime
+    import dbaccessor
+    from dbaccessor.network.tls import signing
+    from samples.certificate_authority import put
+
+    def connect():
+        return dbaccessor.connect(tls=root / "shop", database="app-shop", autocommit=True)
+
+    def lock_holders():
+        return [lock["application"] for lock in cluster.status(first)["write-locks"] if lock["database"] == "app-shop"]
+
+    (record,) = ask("/databases/records")["records"]
+    found = {
+        "released": values("controller"),
+        "notes": rows("app-shop", "SELECT * FROM note"),
+        "record": (record["name"], record["state"], record["owner"]),
+        "digests": [digest for (digest,) in rows("controller", "SELECT * FROM controller_database_credential")],
+        "grants": [grants.digest(g.database, g.authority) for g in grants.read(cluster.state_dir(first) / "tls")],
+    }
+
+    credential = signing.new_application_credential(datetime.datetime.now(datetime.UTC))
+    (root / "shop").mkdir()
+    put(root / "shop" / "ca.pem", "".join([*cluster.authority.trusted, credential.authority]).encode())
+    put(root / "shop" / "cert.pem", credential.certificate.encode())
+    put(root / "shop" / "key.pem", credential.key.encode())
+    put(root / "shop" / "members", ",".join(map(cluster.address, numbers)).encode())
+    grant = grants.Grant("app-shop", credential.authority, max_mib=64, max_connections=20)
+    for n in numbers:
+        put(cluster.state_dir(n) / "tls" / grants.FILE_NAME, grants.render([grant]))
+    try:
+        connect().execute("SELECT * FROM note")
+    except dbaccessor.dbapi.Error as error:
+        found["unlisted"] = str(error)
+    dbaccessor.close_all()
+
+    digest = grants.digest("app-shop", grant.authority)
+    ask("/databases/credentials", credentials=[{"digest": digest, "record": record}])
+    with contextlib.closing(connect()) as db:
+        db.execute("BEGIN IMMEDIATE")
+        db.execute("INSERT INTO note VALUES ('tea')")
+        cluster.wait(lock_holders, "the lock is reported")
+        found["holders"] = lock_holders()
+    dbaccessor.close_all()
+"""
+# This unit started an empty cluster after the only unit with data had been removed.
+AFTER_A_TOTAL_LOSS = """
+    cluster.wait(lambda: cluster.status(first)["cluster"], "the status describes the cluster")
+    section = cluster.status(first)["cluster"]
+    found = (section["health"], section["data-lost-on"], [problem["code"] for problem in section["problems"]])
 """
 
 
@@ -367,6 +420,28 @@ def test_units_from_0_8_0_keep_all_their_data(source):
     assert found["packages"] == packages == {"chores": "f1cd2424188461d6"}
     assert found["paused"] == {"dust": False, "water": True}
     assert len(found["dust"]) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("source", ["disks", "backup"])
+def test_units_from_0_11_0_keep_their_data_and_accept_only_listed_credentials(source):
+    found = run_scenario(WITH_A_CREDENTIAL, "format-9", source, packages=(), hosts=(11, 12, 13))
+
+    assert found["released"] == VALUES
+    assert found["notes"] == [("café",)]
+    assert found["record"] == ("app-shop", "ready", "shop")
+    assert found["digests"] == ["7f652ce0bfe31c664b05d417d1bdadb19ab31eb44f2501c28e9e5794403d6ab9"]
+    assert has_facts(found["unlisted"], "app-shop", "revoked")
+    # The charm writes the grants and the applications' names, so a backup has neither.
+    assert found["grants"] == (found["digests"] if source == "disks" else [])
+    assert found["holders"] == ["shop" if source == "disks" else "app-shop"]
+
+
+@pytest.mark.long
+def test_a_unit_from_0_11_0_still_reports_a_total_loss():
+    found = run_scenario(AFTER_A_TOTAL_LOSS, "format-9", "lost", packages=(), hosts=(11,))
+
+    assert found == ("degraded", "2027-01-05", ["data-lost"])
 
 
 @pytest.mark.long

@@ -1,4 +1,4 @@
-"""Relations established under 0.6.0 to 0.8.0 keep working with a newer charm and a newer charm library."""
+"""Relations established under 0.6.0 or later keep working with a newer charm and a newer charm library."""
 
 import contextlib
 import dataclasses
@@ -92,6 +92,20 @@ def test_a_served_application_keeps_its_database_and_a_waiting_one_gets_no_empty
     assert list(machine.controllerd.databases.records) == [shop["database"]]
     assert out.unit_status.name == "blocked"
     assert has_facts(out.unit_status.message, "app-blog", "missing", "application=blog")
+
+
+def test_a_credential_from_0_11_0_stays_listed_under_the_digest_in_its_controller_database(machine):
+    folder = FOLDER.with_name("format-9")
+    released = relations_in("databags-shop.yaml", folder=folder)[1]["application-data"]
+
+    out, _ = take_over(machine, folder)
+
+    shop = out.get_relation(1).local_app_data
+    assert (shop["database"], shop["secret-tls"]) == ("app-shop", released["secret-tls"])
+    assert released.keys() <= shop.keys()
+    assert machine.controllerd.databases.credentials == {
+        "7f652ce0bfe31c664b05d417d1bdadb19ab31eb44f2501c28e9e5794403d6ab9"
+    }
 
 
 class Site(ops.CharmBase):
