@@ -15,8 +15,8 @@ from dbaccessor.sql.internal_tables import WATCH_LOG
 def databases(files: Mapping[str, Path], listed: Collection[str]) -> dict[str, Path | None]:
     """Return the file of each database that exists, or None if it has no content yet. Raises sqlite3.Error.
 
-    The database list in `files` takes precedence over `listed`, which was read earlier. An unlisted database counts if
-    a client has created tables in it, but not if those tables are left over from an interrupted deletion.
+    The database list in `files` takes precedence over `listed`, which was read earlier. An unlisted database only
+    counts if `is_created_by_a_client`.
     """
     rows = _read_list(files[CONTROLLER])
     paths = {name: files.get(name) for name in (listed if rows is None else (CONTROLLER, *rows))}
@@ -25,7 +25,7 @@ def databases(files: Mapping[str, Path], listed: Collection[str]) -> dict[str, P
         if is_unfinished and database_list.read_incarnation(files[name]) not in (None, incarnation):
             paths[name] = None  # The content belongs to a deleted database of the same name.
     for name in sorted(files.keys() - paths.keys()):
-        if has_tables(files[name]) and database_list.read_incarnation(files[name]) is None:
+        if is_created_by_a_client(files[name]):
             paths[name] = files[name]
     return paths
 
@@ -39,7 +39,12 @@ def _read_list(controller: Path) -> dict[str, tuple[str, str]] | None:
         return {name: (incarnation, complete) for name, incarnation, complete in rows}
 
 
-def has_tables(file: Path) -> bool:
+def is_created_by_a_client(file: Path) -> bool:
+    """Return whether an unlisted database has a client's tables, and not those of an interrupted deletion or import."""
+    return _has_tables(file) and database_list.read_incarnation(file) is None
+
+
+def _has_tables(file: Path) -> bool:
     """Return whether the database has any tables other than our internal ones. Raises sqlite3.Error."""
     with closing(archive.open_database(file)) as database:
         tables = database.execute("SELECT sql FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*'")

@@ -80,7 +80,7 @@ def unlisted_in(data_dir: Path, listed: Collection[str]) -> tuple[str, ...]:
         archive.scratch_folder() as folder,
     ):
         files = log_content.write_newest(data_dir, Path(folder), without=listed)
-        return tuple(name for name, file in files.items() if live_data.has_tables(file))
+        return tuple(name for name, file in files.items() if live_data.is_created_by_a_client(file))
     return ()
 
 

@@ -372,8 +372,8 @@ member = root / "2"
 options = {"secret": None, "members": ["a=127.0.0.1", "b=127.0.0.2", "c=127.0.0.3"]}
 with Members(root) as members:
     members.addresses = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
-    if source == "backup":  # The backup lacks the partial content of `orders`.
-        assert entry_point.main(["restore", str(root / "1"), backup, "--put-aside", "--partial"]) == 0
+    if source == "backup":
+        assert entry_point.main(["restore", str(root / "1"), backup, "--put-aside"]) == 0
     members.form(**options)
     status = members.wait_for_status(2, lambda status: status["cluster"] and status["cluster"]["health"] == "healthy")
     wait_for_index_check()
