@@ -59,6 +59,7 @@ class Cluster:
         deadline = time.monotonic() + wait_seconds
         warnings = WaitWarnings("dbaccessor.connect")
         warnings.observe("the member is starting", time.monotonic())
+        reason = ""
         while (supervisor := self.supervisor) is not None:
             is_prepared = supervisor.is_prepared()
             if database in self._created and not supervisor.lacks_functions():
@@ -72,7 +73,8 @@ class Cluster:
                     raise errors.NotReady("the member is not listening yet")
                 self._create(database, deadline)
             except creation.PASSING as error:
-                reason = supervisor.waits_for() or without_node_ids(str(error), "member")
+                if not reason or time.monotonic() < deadline:  # An attempt that was cut short only reports a timeout.
+                    reason = supervisor.waits_for() or without_node_ids(str(error), "member")
                 if time.monotonic() + _PAUSE_SECONDS >= deadline:
                     raise errors.NotReady(f"the cluster is not serving after {wait_seconds:g} s: {reason}") from error
                 warnings.observe(reason, time.monotonic())

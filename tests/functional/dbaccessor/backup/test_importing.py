@@ -16,14 +16,14 @@ from clusters.embedded import on_one
 from clusters.interrupted_commits import after_commit, is_interrupted
 from clusters.loopback import Cluster
 from dbaccessor import dbapi, errors
-from dbaccessor.backup import archive, importing, loading, sqlite_files
+from dbaccessor.backup import archive, importing, loading, removed_databases, sqlite_files
 from dbaccessor.backup.sql_dump import Dump
 from dbaccessor.cli import entry_point
 from dbaccessor.client.aio import namespaces, schema
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.epoch import Epoch
-from dbaccessor.standalone.program import creation
+from dbaccessor.standalone.program import clusters, creation
 from message_facts import has_facts, with_facts
 from samples import foreign_indexes, loaded_content
 
@@ -262,6 +262,41 @@ def test_no_program_starts_on_content_that_cannot_be_removed(on_one_node, tmp_pa
             await start_program()
 
     on_one_node(play)
+
+
+def test_an_unfinished_import_is_not_among_the_databases_that_a_restore_removes(on_one_node, tmp_path):
+    async def play(_, databases):
+        await kill_while_loading(databases, write(tmp_path / "source", ITEMS.format(rows=3000)))
+        await databases.unlisted("scratch").execute("CREATE TABLE note (text)")
+
+    on_one_node(play)
+
+    (data_dir,) = tmp_path.glob("*/dqlite")
+    assert removed_databases.unlisted_in(data_dir, ["controller"]) == ("scratch",)
+
+
+def test_connect_reports_the_reservation_and_not_its_last_attempts_timeout(tmp_path, monkeypatch):
+    create = clusters.Cluster._create
+    reasons = []
+
+    def create_late(cluster, database, deadline):
+        if reasons:
+            time.sleep(max(0, deadline - time.monotonic()))
+        try:
+            create(cluster, database, deadline)
+        except errors.NotReady as error:
+            reasons.append(error)
+            raise
+
+    options = {"directory": tmp_path / "data", "address": "127.81.252.2", "members": "127.81.252.2"}
+    with served_members.ready_member(options["directory"], options["address"]):
+        controller = dbaccessor.connect(**options, database="controller", autocommit=True)
+        controller.execute("CREATE TABLE namespace_import AS SELECT 'new' AS namespace, 'import-1' AS incarnation")
+        monkeypatch.setattr(clusters.Cluster, "_create", create_late)
+        with pytest.raises(dbapi.OperationalError, match=with_facts("has not finished", "cancel-import")):
+            dbaccessor.connect(**options, database="new", start_seconds=3)
+
+    assert len(reasons) == 2
 
 
 def test_restore_reports_an_unfinished_import_and_a_command_gives_it_up(on_one_node, tmp_path, capsys, monkeypatch):
