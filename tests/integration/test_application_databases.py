@@ -31,8 +31,7 @@ def test_an_application_with_the_released_library_keeps_database_and_credential(
 
     restored = restore_after_a_mistake(deployment)
     rename(deployment, notebook, restored)
-    for unused in ("app-notes", "app-diary"):
-        deployment.action(LEADER, "drop-database", database=unused, confirm=unused)
+    deployment.action(LEADER, "drop-database", database="app-notes", confirm="app-notes")
     assert list(listed(deployment)) == [restored]
     deployment.settle(3)
     deployment.check_rows()
@@ -79,8 +78,8 @@ def rename(deployment: Deployment, notebook: Path, database: str) -> None:
     until("the database is unused", lambda: not listed(deployment)[database]["in-use"])
     juju.deploy(notebook, "diary")
     juju.integrate("diary", f"{APP}:controller")
-    # The released library sends no charm name, so this counts as a new application.
-    wait_for(deployment, "diary", "app-diary")
+    # The released library sends no charm name, so the application may own any unused database of its model.
+    until("the application waits", lambda: "diary may be the owner" in deployment.message(deployment.leader_unit()))
 
     deployment.action(LEADER, "hand-over-database", database=database, application="diary")
 
