@@ -8,7 +8,7 @@ is wrong once a table has used the highest rowid.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Any, Final
 
 from sqlalchemy import exc
@@ -37,7 +37,7 @@ def enable(compiler: Any) -> bool:
     return True
 
 
-def max_rows(rows: Iterable[Sequence[object]]) -> int:
+def max_rows(rows: Iterable[Iterable[object]]) -> int:
     """Return how many of these rows of parameters one statement may insert."""
     return max(1, _MAX_CHARACTERS // max(1, *(sum(map(_size, row)) for row in rows)))
 
