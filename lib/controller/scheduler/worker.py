@@ -229,7 +229,7 @@ class JobWorker:
                 await model_store.require_database(tx, job.model)
 
         self._lease.check()
-        await databases.create(job.database, provided=require_model, deadline_seconds=_ATTEMPT_SECONDS)
+        await databases.create(job.database, provided=require_model)
         database = self._lease.fenced(databases.database(job.database))
         await patches.apply(database, setup.definition, broker.TRANSACTION_SECONDS)
 

@@ -6,6 +6,7 @@ import argparse
 import asyncio
 import contextlib
 import logging
+import math
 import os
 import signal
 import socket
@@ -120,15 +121,13 @@ async def _create_databases(member: Member, settings: Settings, names: list[str]
     while not member.has_served:  # noqa: ASYNC110
         await asyncio.sleep(_PAUSE_SECONDS)
     connector = settings.connector()
-    loop = asyncio.get_running_loop()
     with (
         contextlib.closing(AsyncLeaderCheck(connector)) as confirmer,
         contextlib.closing(Databases(connector, confirmer, defaultdict(Namespace))) as databases,
     ):
         while names:
             try:
-                deadline = loop.time() + creation.ATTEMPT_SECONDS
-                await creation.attempt(connector, databases, names[0], settings.count_members(), deadline)
+                await creation.attempt(connector, databases, names[0], settings.count_members(), math.inf)
                 names = names[1:]
                 member.creates = tuple(names)
             except errors.DbAccessorError as error:

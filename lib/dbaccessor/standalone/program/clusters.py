@@ -110,8 +110,7 @@ class Cluster:
         if client.call(lambda: client.connector.is_confirmed_by_member(question, deadline=deadline)):
             return
         members = self.settings.count_members()
-        ends_at = min(deadline, time.monotonic() + creation.ATTEMPT_SECONDS)
-        client.call(lambda: creation.attempt(client.connector, client.databases, database, members, ends_at))
+        client.call(lambda: creation.attempt(client.connector, client.databases, database, members, deadline))
 
 
 @dataclass

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 
 from dbaccessor import errors
@@ -13,15 +14,17 @@ from dbaccessor.dqlite.protocol.wire import Role
 
 log = logging.getLogger(__name__)
 
-ATTEMPT_SECONDS = 2.0
+_LEADER_SECONDS = 2.0  # Without a leader, an attempt ends quickly, so that the caller can report why it is waiting.
+_CREATION_SECONDS = 30.0  # Each attempt starts over, and takes dozens of round trips, even on a slow network.
 # The errors after which another attempt may succeed.
 PASSING = (*errors.LATER, errors.Indefinite)
 
 
 async def attempt(connector: OutsideConnector, databases: Databases, name: str, members: int, deadline: float) -> None:
     """Create the database or finish creating it. `members` is the target cluster size. Raises PASSING or Refused."""
+    deadline = min(deadline, asyncio.get_running_loop().time() + _CREATION_SECONDS)
     try:
-        listed = await databases.names(deadline_seconds=retry.left(deadline))
+        listed = await databases.names(deadline_seconds=min(retry.left(deadline), _LEADER_SECONDS))
     except errors.Refused as error:
         raise errors.NotReady(f"the cluster is still starting: {error}") from error
     if name in listed:
