@@ -47,6 +47,7 @@ _RUNTIME: Final = (
     "dbaccessor/dbapi/*.py",
     "dbaccessor/frameworks/__init__.py",
     "dbaccessor/frameworks/async_connection.py",
+    "dbaccessor/frameworks/combined_flush.py",
     "dbaccessor/frameworks/dialect.py",
 )
 # These files make the runtime look like an installed package, in which SQLAlchemy finds our dialect.
