@@ -84,5 +84,5 @@ def record_requests(node: FakeNode, rest: list[FakeNode]) -> list[str]:
 @contextmanager
 def unconfirmed() -> Iterator[None]:
     """Expect NotReady. Several reasons are accepted, because on a slow machine the deadline can expire anywhere."""
-    with pytest.raises(errors.NotReady, match="confirmed|too late|in time|deadline|no response|busy|closed"):
+    with pytest.raises(errors.NotReady, match="confirmed|too late|in time|timed out|deadline|no response|busy|closed"):
         yield

@@ -32,7 +32,7 @@ CHANGES = (
     ),
     Change(
         "a backup omits an unlisted database",
-        "dbaccessor.backup.live_data:has_tables",
+        "dbaccessor.backup.live_data:_has_tables",
         "lambda *_: False",
         _LIVE_DATA + "test_backup_has_unlisted_databases_but_no_deleted_ones",
     ),
