@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import os
 import sqlite3
 import subprocess
 import sys
@@ -26,6 +27,8 @@ from dbaccessor.epoch import Epoch
 from dbaccessor.standalone.program import clusters, creation
 from message_facts import has_facts, with_facts
 from samples import foreign_indexes, loaded_content
+
+ADDRESS = f"127.81.{os.getpid() % 250}.2"
 
 ITEMS = """
 PRAGMA user_version = 7;
@@ -88,7 +91,7 @@ def test_command_adds_an_exact_copy_to_a_running_member_and_never_overwrites(tmp
 
     file = write(tmp_path / "source", f"PRAGMA page_size = 512; {loaded_content.EVERYTHING}")
     other = write(tmp_path / "other", "CREATE TABLE other (n)")
-    with served_members.ready_member(tmp_path / "data", "127.81.252.1"):
+    with served_members.ready_member(tmp_path / "data", ADDRESS):
         assert run("import", file, "--database", "shop")[0] == 0
 
         for name, detail in (("shop", "earlier import"), ("main", "--database")):
@@ -288,7 +291,7 @@ def test_connect_reports_the_reservation_and_not_its_last_attempts_timeout(tmp_p
             reasons.append(error)
             raise
 
-    options = {"directory": tmp_path / "data", "address": "127.81.252.2", "members": "127.81.252.2"}
+    options = {"directory": tmp_path / "data", "address": ADDRESS, "members": ADDRESS}
     with served_members.ready_member(options["directory"], options["address"]):
         controller = dbaccessor.connect(**options, database="controller", autocommit=True)
         controller.execute("CREATE TABLE namespace_import AS SELECT 'new' AS namespace, 'import-1' AS incarnation")
@@ -310,11 +313,11 @@ def test_restore_reports_an_unfinished_import_and_a_command_gives_it_up(on_one_n
         await accessor.backup(tmp_path / "during.tar")
 
     on_one_node(play)
-    status, said = run("restore", tmp_path / "during.tar", "--member", "127.81.252.1", "--new-cluster")
+    status, said = run("restore", tmp_path / "during.tar", "--member", ADDRESS, "--new-cluster")
 
     assert (status, has_facts(said, "has not finished", "cancel-import --database new")) == (0, True), said
     monkeypatch.setenv("DBACCESSOR_CLUSTER", "loopback")
-    with served_members.ready_member(tmp_path / "data", "127.81.252.1"):
+    with served_members.ready_member(tmp_path / "data", ADDRESS):
         assert run("cancel-import", "--database", "new")[0] == 0
         for name in ("new", "main"):
             status, said = run("cancel-import", "--database", name)

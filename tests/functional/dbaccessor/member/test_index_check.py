@@ -1,5 +1,6 @@
 """A leader repairs the indexes that a leader with another version of SQLite has computed."""
 
+import os
 import time
 
 import dbaccessor
@@ -14,7 +15,7 @@ from dbaccessor.sql import computed_indexes
 from message_facts import has_facts
 from samples import foreign_indexes
 
-ADDRESS = "127.81.252.2"
+ADDRESS = f"127.81.{os.getpid() % 250}.3"
 FIND = "SELECT count(*) FROM t WHERE round(a) = 1"
 
 

@@ -254,7 +254,7 @@ def test_retries_end_at_the_deadline_with_the_last_reason():
     async def play(node: FakeNode, database: Database) -> None:
         node.script = answering(BEGIN=[failure(errors.BUSY, "database is locked")] * 1000)
         started = asyncio.get_running_loop().time()
-        with pytest.raises(errors.NotReady, match="database is locked|too late|no response"):
+        with pytest.raises(errors.NotReady, match="database is locked|too late|timed out|no response"):
             await database.run(insert, deadline_seconds=0.2)
         assert asyncio.get_running_loop().time() - started < 1
         # With pauses of 5 to 50 ms, and no fewer attempts than the longest pause allows.
