@@ -79,7 +79,7 @@ WORKLOADS: Final = {
     f"burst of {BURST_WRITES} asyncio writes": Workload("burst", "narrow"),
     "executemany of 500 rows": Workload("insert_many"),
     "point read": Workload("read_row"),
-    "point read beside a writer": Workload("read_row", beside_writer=True),
+    "point read with a writer": Workload("read_row", beside_writer=True),
     "10,000 tuples": Workload("read_rows"),
     "10,000 named rows": Workload("read_rows", named_rows=True),
     "Django page": Workload("show_page"),
