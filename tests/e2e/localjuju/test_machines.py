@@ -31,7 +31,8 @@ def test_a_unit_is_in_the_goal_state_before_it_has_a_machine(tmp_path):
 @pytest.mark.long
 def test_preferred_unit_leads_before_its_first_hook(tmp_path):
     with pulse_run.pulse_run(tmp_path) as run:
-        run.deploy(2)
+        run.deploy()  # Alone, so that it becomes the leader.
+        run.add_unit()
         run.client.call("add-unit", app=APP, machine_seconds=3600)
         (slow,) = run.client.call("add-unit", app=APP, download_seconds=3600)["units"]
         pulse_run.until(lambda: run.client.units(APP)[slow]["juju-status"]["current"] == "idle", 20, "a running agent")
