@@ -240,7 +240,8 @@ def test_prometheus_scrapes_the_api(client: Client, tmp_path: Path):
             prometheus.terminate()
 
 
-def test_install_configure_and_repeat_a_job(client: Client, tmp_path: Path):
+@pytest.mark.needs("sqlite3")
+def test_install_configure_and_repeat_a_job_and_copy_its_rows_back(client: Client, tmp_path: Path):
     page = "run-a-job"
     terminal = Terminal(client, tmp_path)
     client.call("deploy", path=str(ROOT), name=charm_run.APP)
@@ -263,9 +264,17 @@ def test_install_configure_and_repeat_a_job(client: Client, tmp_path: Path):
     assert "failed:" not in terminal.type(f"{list_failed_runs} 2>&1")
     # The page's slot has no failed run here.
     assert "https://example.com 20 7" in terminal.type(f"{run_slot} force=true")
-    assert "1746329400" in terminal.type_on(
-        UNIT, "hactl sql --namespace job-census 'SELECT unixepoch(slot) FROM census'"
-    )
+    sql = "hactl sql --namespace job-census"
+    list_slots = f"{sql} 'SELECT unixepoch(slot) FROM census'"
+    assert "1746329400" in terminal.type_on(UNIT, list_slots)
+
+    section = "Copy a job's rows back"
+    terminal.type(*commands("backup", "Download a backup"))
+    terminal.type_on(UNIT, f"{sql} --write --yes 'DELETE FROM census'")
+    terminal.type_in_network(" && ".join(commands("backup", section)))
+    terminal.type(f"juju scp rows.sql {UNIT}:/home/ubuntu/")
+    terminal.type_on(UNIT, f"cd /home/ubuntu && {block('backup', section, 1)}")
+    assert "1746329400" in terminal.type_on(UNIT, list_slots)
 
 
 def test_controller_gets_the_settings_for_lxd(client: Client, tmp_path: Path):
