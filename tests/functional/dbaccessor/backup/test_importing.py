@@ -27,6 +27,7 @@ from dbaccessor.epoch import Epoch
 from dbaccessor.standalone.program import clusters, creation
 from message_facts import has_facts, with_facts
 from samples import foreign_indexes, loaded_content
+from system import engine_sqlite3
 
 ADDRESS = f"127.81.{os.getpid() % 250}.2"
 
@@ -52,8 +53,8 @@ MANIFEST = archive.Manifest(
 )
 
 
-def write(path, script):
-    with contextlib.closing(sqlite3.connect(path)) as database:
+def write(path, script, module=sqlite3):
+    with contextlib.closing(module.connect(path)) as database:
         database.executescript(script)
     return path
 
@@ -413,8 +414,10 @@ def test_values_that_would_not_change_are_accepted(tmp_path):
     columns = [template.format(number, kind) for number, kind in enumerate(types)]
     values = ("NULL", "1", "1.0", "1.5", "'007'", "'1x'", "''", "x'31'", "9e999", "(1 << 63) * 1.0", "(1 << 62) + 1")
     rows = ", ".join(f"({', '.join([value] * len(types))})" for value in values)
+    script = f"CREATE TABLE t ({', '.join(columns)}); INSERT INTO t VALUES {rows}"
 
-    Dump(write(tmp_path / "source", f"CREATE TABLE t ({', '.join(columns)}); INSERT INTO t VALUES {rows}")).close()
+    # Recent versions of SQLite convert a REAL to text with more digits than the members do.
+    Dump(write(tmp_path / "source", script, engine_sqlite3.load())).close()
 
 
 def test_a_virtual_table_that_could_never_be_dropped_is_refused(tmp_path):

@@ -14,8 +14,9 @@ from injection.log_pipe import LogPipe
 from system import preloaded
 
 PREAMBLE = """
-import logging, os, signal, sys
+import logging, os, signal, sys, warnings
 from dbaccessor.support import log_stream
+warnings.filterwarnings("ignore", ".*multi-threaded", DeprecationWarning)
 logging.basicConfig(handlers=[log_stream.start(logging.Formatter())])
 def log(count, width=0):
     for number in range(count):

@@ -53,7 +53,7 @@ class Source:
 
 
 def connect_with_python(uri: str, busy_seconds: float, _guard: object) -> SimpleNamespace:
-    db = sqlite3.connect(uri, busy_seconds, isolation_level=None, uri=True)
+    db = sqlite3.connect(uri, timeout=busy_seconds, isolation_level=None, uri=True)
     return SimpleNamespace(query=lambda sql: db.execute(sql).fetchall(), close=db.close)
 
 
