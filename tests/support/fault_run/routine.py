@@ -188,7 +188,7 @@ class Operator:
     def _pause(self) -> None:
         time.sleep(self._rng.choice((0, 0, 1, 3, 6)))
 
-    def _run(self, unit: str, action: str, **params: str) -> None:
+    def _run(self, unit: str, action: str, **params: object) -> None:
         results = self._command("run", unit=unit, action=action, params=params, wait_seconds=120, deadline_seconds=130)
         (result,) = results.values()
         assert result["status"] == "completed", result
