@@ -65,6 +65,18 @@ def before_each_request(monkeypatch, marker, action):
         monkeypatch.setattr(driver, "send", send)
 
 
+def send_requests_separately(monkeypatch):
+    """Split each round trip into its requests, as a slow network may."""
+
+    def send(self, data, original=SyncConnection.send):
+        while data:
+            size = 8 + 8 * int.from_bytes(data[:4], "little")  # The header starts with the number of words that follow.
+            original(self, data[:size])
+            data = data[size:]
+
+    monkeypatch.setattr(SyncConnection, "send", send)
+
+
 def test_names_match_values_with_a_migration_before_each_request(db, read, monkeypatch):
     shapes = [["a", "b", "c"], ["c", "a"], WIDE]
     turns = itertools.cycle(shapes)
@@ -150,6 +162,8 @@ def test_each_value_goes_to_the_converter_of_its_own_type(db, empty, monkeypatch
     names = itertools.cycle(["EURO", "YEN"])
     monkeypatch.setitem(sqlite3.converters, "EURO", lambda data: data == b"EURO")
     monkeypatch.setitem(sqlite3.converters, "YEN", lambda data: data == b"YEN")
+    retype()
     before_each_request(monkeypatch, b"a FROM t", retype)
+    send_requests_separately(monkeypatch)
 
     assert dbaccessor.connect(**empty, detect_types=sqlite3.PARSE_DECLTYPES).execute("SELECT a FROM t").scalar() is True

@@ -12,7 +12,7 @@ CHANGES = (
     Change(
         "a node goes on alone though the configuration names others",
         "dbaccessor.member.policy.single_member:_check_configuration",
-        "lambda view, conf: None",
+        "lambda *_: None",
         "tests/unit/dbaccessor/member/policy/test_decide_reconfigure.py"
         "::test_each_missing_reconfigure_condition_waits_with_its_reason",
     ),
@@ -73,7 +73,8 @@ def changed(hello, own, *rest):
 def changed(library, *rest):
     from types import SimpleNamespace
 
-    return original(SimpleNamespace(ffi=library.ffi, c=library.c, has=lambda symbol: False), *rest)
+    c = SimpleNamespace(dqlite_node_create=library.c.dqlite_node_create, dqlite_node_set_auto_recovery=lambda *_: 0)
+    return original(SimpleNamespace(ffi=library.ffi, c=c), *rest)
 """,
         "tests/unit/dbaccessor/dqlite/test_node.py::test_a_node_is_made_without_auto_recovery",
     ),

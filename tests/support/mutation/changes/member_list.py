@@ -69,8 +69,8 @@ CHANGES = (
         "a member that bootstrapped during an outage keeps serving after its cluster has returned",
         "dbaccessor.member.policy.cluster_identity:may_be_stray",
         "lambda *_: False",
-        "tests/functional/dbaccessor/standalone/test_member_list.py"
-        "::test_member_that_bootstrapped_during_an_outage_stops_until_it_is_recovered",
+        "tests/unit/dbaccessor/member/policy/test_cluster_identity.py"
+        "::test_only_a_node_that_bootstrapped_and_is_still_alone_may_be_stray",
     ),
     Change(
         "a new member with a secret and no list starts a cluster of one",

@@ -8,13 +8,13 @@ _MIGRATIONS = "tests/functional/dbaccessor/dbapi/test_migrations.py"
 
 CHANGES = (
     Change(
-        "a migration comes between a result's names and its rows",
+        "a migration comes between a result's rows and its types",
         "dbaccessor.dqlite.protocol.pipeline:run_between",
         """
 def changed(connection, before, call, after, *more):
     return original(connection, REFRESH, call, b"", *more)
 """,
-        f"{_MIGRATIONS}::test_names_match_values_with_a_migration_before_each_request",
+        f"{_MIGRATIONS}::test_each_value_goes_to_the_converter_of_its_own_type",
     ),
     Change(
         "a pooled connection answers from a view that was replaced",

@@ -17,7 +17,7 @@ def test_the_previous_release_and_later_ones_are_supported(version):
 
 @pytest.mark.parametrize("version", ["0.9.0", "0.2.0", "", "unknown"])
 def test_an_older_release_is_refused_although_it_may_sort_later_as_text(version):
-    assert "needs 0.10.0" in problem(version=version, can_shrink=True)
+    assert "needs 0.10.0" in str(problem(version=version, can_shrink=True))
 
 
 def test_an_unpatched_member_is_refused():

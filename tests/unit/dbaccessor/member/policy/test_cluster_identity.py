@@ -63,6 +63,15 @@ def test_under_the_charm_the_name_is_enough():
     assert cluster_identity.of(NAMED, ME).includes(UUID, Epoch(2, "ffff"), STRANGER)
 
 
+def test_only_a_node_that_bootstrapped_and_is_still_alone_may_be_stray():
+    recovered = msgspec.structs.replace(ME, epoch=new_epoch(2, E1.cluster_id))
+
+    assert cluster_identity.may_be_stray(OWN, ME, NAMES[:1])
+    assert not cluster_identity.may_be_stray(OWN, ME, NAMES)
+    assert not cluster_identity.may_be_stray(OWN, recovered, NAMES[:1])
+    assert not cluster_identity.may_be_stray(NAMED, ME, NAMES[:1])
+
+
 def stopped(members, foreign):
     return View(conf=OWN, disk=GOOD, peers=(silent("1"), silent("2")), members=members, foreign=frozenset(foreign))
 
