@@ -58,8 +58,13 @@ def test_large_transactions_leave_a_short_log_that_reaches_back_to_the_previous_
         for _ in range(8):
             await rewrite(nodes, 0, mib=50, times=1)
             await dqlite_nodes.until(has_no_snapshot_to_finish, "the snapshot's end")
-        # The database has room for two values, and the log for two entries.
-        assert resident_mib(pid) - empty_mib < 8 * 50
+
+        async def has_freed_the_rest():
+            """The database has room for two values, and the log for two entries."""
+            return resident_mib(pid) - empty_mib < 8 * 50
+
+        # The node shortens its log after the snapshot's files are complete.
+        await dqlite_nodes.until(has_freed_the_rest, "a short log")
 
     async def has_no_snapshot_to_finish():
         return not file_format.unfinished_snapshot(nodes.directory(0))
