@@ -157,8 +157,6 @@ def _expected(question: Question, deed: object) -> type[errors.DbAccessorError] 
             return errors.NotReady
         case 1:
             return errors.Refused
-        case 100 if not question.changes:
-            return errors.Refused
         case 19:
             return errors.ConstraintFailed
         case _:
