@@ -11,6 +11,7 @@ import pytest
 
 from clusters.embedded_members import Members
 from dbaccessor import dbapi
+from samples import releases
 
 FAULTS = int(os.environ.get("HA_CONTROLLER_FAULTS", "6"))
 COUNT = "UPDATE counter SET n = n + 1 WHERE writer = ?"
@@ -39,11 +40,12 @@ WAYS = (count, count, count, count, log, transfer, transfer)
 
 
 @pytest.mark.long
-@pytest.mark.timeout(120 + 60 * FAULTS)
+@pytest.mark.timeout(600 + 60 * FAULTS)
+@pytest.mark.parametrize("released", [releases.PREVIOUS], indirect=True)
 @pytest.mark.parametrize("old", [(), (0, 1)], ids=["new", "beside the last release"])
-def test_no_transaction_is_applied_twice_or_lost(tmp_path, request, caplog, old):
+def test_no_transaction_is_applied_twice_or_lost(tmp_path, released, caplog, old):
     caplog.set_level(logging.DEBUG, "dbaccessor.client.core")
-    libraries = dict.fromkeys(old, request.getfixturevalue("released")) if old else {}
+    libraries = dict.fromkeys(old, released)
     outcomes, enough = [collections.Counter() for _ in WAYS], threading.Event()
 
     def write(writer):
