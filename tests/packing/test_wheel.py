@@ -3,6 +3,7 @@
 import contextlib
 import email
 import os
+import platform
 import re
 import subprocess
 import sys
@@ -35,6 +36,18 @@ ON_THE_WHEEL = tuple(
         "test_any_content.py",
         "test_any_result.py",
         "test_released_data.py",
+    )
+)
+# Members keep a replica only on x86_64, so other architectures leave out these tests.
+WITH_A_REPLICA = tuple(
+    f"tests/functional/dbaccessor/{path}"
+    for path in (
+        "client/local_reads",
+        "client/local_transactions",
+        "client/test_interruptions.py",
+        "dbapi/test_regexp.py",
+        "test_any_result.py",
+        "test_released_data.py::test_released_members_keep_a_replaced_member_their_rows_and_their_watches",
     )
 )
 FEATURES = """
@@ -245,4 +258,6 @@ def test_the_functional_tests_pass_on_the_wheel(wheel, checkout):
     library = {"HA_CONTROLLER_LIBDQLITE": str(checkout / "lib/dbaccessor/dqlite/libdqlite.so.0")}
 
     command = [sys.executable, "-m", "pytest", "-q", "-m", "not long", "--timeout=300", *ON_THE_WHEEL]
+    if platform.machine() != "x86_64":
+        command += [f"--deselect={prefix}" for prefix in WITH_A_REPLICA]
     subprocess.run(command, cwd=checkout, env=outside() | library, check=True)
