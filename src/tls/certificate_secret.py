@@ -137,7 +137,7 @@ def forget_old_revision(event: ops.SecretRemoveEvent) -> None:
     if event.secret.label != LABEL:
         return
     try:
-        event.remove_revision()  # type: ignore[no-untyped-call]  # ops leaves it without annotations.
+        event.remove_revision()
     except ops.ModelError as error:
         logger.warning("cannot remove revision %d of secret %s: %s", event.revision, LABEL, error)
     else:
