@@ -153,7 +153,9 @@ def test_wheel_says_in_one_line_what_to_install(tmp_path: Path):
 @pytest.mark.needs("root")
 def test_setup_runs_for_another_user_after_root_has_left_its_lock_file():
     with job_files.open_folder() as folder:
-        command = [shutil.copy(ROOT / "scripts/setup", folder), "--check", "--wheel"]
+        (folder / "scripts").mkdir()
+        shutil.copy(ROOT / ".python-version", folder)
+        command = [shutil.copy(ROOT / "scripts/setup", folder / "scripts"), "--check", "--wheel"]
         options = {"env": {"PATH": "/usr/bin:/bin", "TMPDIR": str(folder)}, "capture_output": True, "check": False}
 
         first = subprocess.run(command, umask=0o077, **options)
