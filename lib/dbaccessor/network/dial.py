@@ -409,9 +409,10 @@ class Conversation:
                 if self._exchange is not None and not self._exchange.done():
                     await asyncio.wait([self._exchange])
                 if self._patient and dialer.keyring is not None:
-                    self._exchange = asyncio.create_task(self._ask(entry))
-                    self._exchange.add_done_callback(lambda task: task.cancelled() or task.exception())
-                    answer = await asyncio.shield(self._exchange)
+                    exchange = self._exchange = asyncio.create_task(self._ask(entry))
+                    exchange.add_done_callback(lambda task: task.cancelled() or task.exception())
+                    await asyncio.wait([exchange])  # From Python 3.14 on, asyncio.shield would log a late failure.
+                    answer = exchange.result()
                 else:
                     answer = await self._ask(entry)
         except (ssl.SSLError, handshake.WrongPeer) as error:

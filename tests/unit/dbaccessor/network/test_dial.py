@@ -93,6 +93,25 @@ def test_cancelled_ask_leaves_no_connection_closing(proxy: Proxy, tmp_path: Path
     gc.collect()
 
 
+def test_request_that_fails_after_its_caller_has_timed_out_logs_nothing(tmp_path: Path, caplog):
+    async def ask() -> None:
+        writers = asyncio.Queue()
+        async with await asyncio.start_server(lambda _, writer: writers.put_nowait(writer), "127.0.0.1", 0) as server:
+            made = dialer(server.sockets[0].getsockname()[1])
+            made.keyring = Keyring(TestAuthority().write(tmp_path / "0", "0"), "0")
+            made.timing = dataclasses.replace(made.timing, ask_seconds=0.5)
+            with contextlib.closing(dial.Conversation(made, "127.0.0.1", patient=True)) as conversation:
+                with pytest.raises(DialError, match="not responding"):
+                    await conversation.ask()
+                requests = asyncio.all_tasks() - {asyncio.current_task()}
+                (await writers.get()).close()
+                await asyncio.wait(requests)
+
+    asyncio.run(ask())
+
+    assert caplog.records == []
+
+
 def test_late_answer_and_later_searches_reuse_one_tls_handshake(proxy: Proxy, tmp_path: Path, monkeypatch):
     authority, handshakes, may_answer = TestAuthority(), [], threading.Event()
     proxy.keyring = Keyring(authority.write(tmp_path / "1", "1"), "1")
