@@ -49,10 +49,9 @@ def test_a_goal_state_that_fails_is_unknown_not_empty(tools: Path, caplog: pytes
 
 
 def test_unreadable_network_get_reply_waits_instead_of_failing_the_hook(machine: Machine):
-    # ops refuses a subnet with host bits set. Juju has sent such ones.
     odd = testing.Network(
         "db-cluster",
-        bind_addresses=[testing.BindAddress([testing.Address("10.0.0.4", cidr="10.0.0.4/24")], interface_name="eth0")],
+        bind_addresses=[testing.BindAddress([testing.Address("10.0.0.4", cidr="10.0.0.0/33")], interface_name="eth0")],
     )
 
     out = machine.run(
@@ -61,7 +60,7 @@ def test_unreadable_network_get_reply_waits_instead_of_failing_the_hook(machine:
     )
 
     assert isinstance(out.unit_status, ops.WaitingStatus)
-    assert "network-get failed: 10.0.0.4/24 has host bits set" in out.unit_status.message
+    assert "network-get failed: '10.0.0.0/33'" in out.unit_status.message
 
 
 def test_interfaces_without_an_address_or_subnet_are_tolerated(machine: Machine):

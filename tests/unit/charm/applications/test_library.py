@@ -37,8 +37,8 @@ def context():
     return testing.Context(Consumer, meta={"name": "shop", "requires": {"db": {"interface": "controller"}}})
 
 
-def seen(context, event, secrets=(SECRET,)):
-    with context(event, testing.State(relations={event.relation}, secrets=secrets)) as manager:
+def seen(context, event, relation=RELATION, secrets=(SECRET,)):
+    with context(event, testing.State(relations={relation}, secrets=secrets)) as manager:
         manager.run()
         return manager.charm.seen
 
@@ -55,7 +55,7 @@ def test_endpoints_include_units_that_the_leader_has_not_published(context):
     units = {0: {"endpoint": "10.0.0.4:1"}, 1: {}, 2: {"endpoint": "10.0.0.6:1"}}
     relation = dataclasses.replace(RELATION, remote_units_data=units)
 
-    ((_, database),) = seen(context, context.on.relation_changed(relation, remote_unit=2))
+    ((_, database),) = seen(context, context.on.relation_changed(relation, remote_unit=2), relation)
 
     assert database.endpoints == (*DATABASE.endpoints, "10.0.0.6:1")
 
@@ -128,7 +128,7 @@ def test_the_databag_of_a_released_charm_is_read(context):
     relation = dataclasses.replace(RELATION, remote_app_data=told | {"secret-tls": SECRET.id})
     endpoints = tuple(f"10.77.0.{host}:17666" for host in (10, 11, 12))
 
-    found = seen(context, context.on.relation_changed(relation, remote_unit=0))
+    found = seen(context, context.on.relation_changed(relation, remote_unit=0), relation)
 
     assert found == [("database_changed", Database("app-shop", endpoints, told["tls-ca"], "CERT", "KEY"))]
 
@@ -136,7 +136,7 @@ def test_the_databag_of_a_released_charm_is_read(context):
 def test_there_is_no_event_without_the_fields_or_the_secret(context):
     only_api = dataclasses.replace(RELATION, remote_app_data={"user": "shop"})
 
-    assert seen(context, context.on.relation_changed(only_api, remote_unit=0)) == []
+    assert seen(context, context.on.relation_changed(only_api, remote_unit=0), only_api) == []
     assert seen(context, context.on.relation_changed(RELATION, remote_unit=0), secrets=()) == []
 
 

@@ -157,9 +157,8 @@ def test_a_renewed_certificate_is_put_in_place_without_waiting_for_the_node(
 
 
 def test_untracked_secret_revision_is_removed(machine: Machine):
-    fresh = signing.succeed(AUTHORITY, NOW, 8).dump()
-    replaced = testing.Secret(AUTHORITY.dump(), latest_content=fresh, label=certificate_secret.LABEL, owner="app")
-    other = testing.Secret(AUTHORITY.dump(), latest_content=fresh, label="somebody-else-s", owner="app")
+    replaced = testing.Secret(AUTHORITY.dump(), label=certificate_secret.LABEL, owner="app")
+    other = testing.Secret(AUTHORITY.dump(), label="somebody-else-s", owner="app")
     given = dataclasses.replace(state(relation(FOUNDED, OWN), "10.0.0.4/24"), secrets={replaced, other})
 
     machine.run(machine.context.on.secret_remove(other, revision=2), given)
