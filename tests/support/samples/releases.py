@@ -47,7 +47,7 @@ def unpack(commit, folder, *parts, engine_at=ENGINE):
 
     If the machine has no libdqlite, an early release uses this checkout's engine.
     """
-    _extract(commit, folder, *parts)
+    extract(commit, folder, *parts)
     if commit in WITH_A_RECIPE or not machine_has_libdqlite():
         (folder / engine_at).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(engine_of(commit) if commit in WITH_A_RECIPE else ROOT / ENGINE, folder / engine_at)
@@ -57,7 +57,7 @@ def unpack(commit, folder, *parts, engine_at=ENGINE):
 def engine_of(commit):
     """Return the file that the release's own recipe builds. The first build takes minutes, and is cached."""
     with tempfile.TemporaryDirectory() as folder:
-        _extract(commit, folder, "engine")
+        extract(commit, folder, "engine")
         built = subprocess.run([sys.executable, "-c", _BUILD], cwd=folder, capture_output=True, text=True, check=False)
     if built.returncode == 3:
         pytest.skip(f"the engine of {commit} cannot be built, because {built.stdout.strip()}")
@@ -65,7 +65,7 @@ def engine_of(commit):
     return Path(built.stdout.strip())
 
 
-def _extract(commit, folder, *parts):
+def extract(commit, folder, *parts):
     capabilities.require("git")
     packed = subprocess.run(["git", "archive", commit, *parts], cwd=ROOT, capture_output=True, check=False)
     if packed.returncode:

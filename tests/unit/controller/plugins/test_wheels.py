@@ -103,7 +103,7 @@ def test_import_check_ignores_a_plugin_that_was_already_failing(tmp_path):
 
 
 def test_import_check_works_after_a_rollback_to_the_previous_release(tmp_path, monkeypatch):
-    releases.unpack(releases.COMMITS[releases.PREVIOUS], tmp_path, "lib")
+    releases.extract(releases.COMMITS[releases.PREVIOUS], tmp_path, "lib")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "lib"))
     broken = wheel_files.wheel(tmp_path, "census", "1", {"census.py": "raise OSError('no such table')"})
     wheels.unpack([broken.read_bytes()], tmp_path / "new")
