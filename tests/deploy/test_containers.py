@@ -96,7 +96,8 @@ def test_buildah_builds_the_dockerfile(folder, wheel, program):
     context = shutil.copytree(EXAMPLE, folder / "context")
     shutil.copy(wheel, context)
     packages = [wheel, "alembic", "fastapi", "sqlalchemy[asyncio]", "uvicorn"]
-    subprocess.run([sys.executable, "-m", "pip", "download", "-q", "-d", folder / "wheels", *packages], check=True)
+    pip = [sys.executable, "-m", "pip", "--python=/usr/bin/python3"]
+    subprocess.run([*pip, "download", "-q", "-d", folder / "wheels", *packages], check=True)
     (base := folder / "base").mkdir()
     for name in ("bin", "lib", "lib64"):
         (base / name).symlink_to(f"usr/{name}")
