@@ -171,7 +171,8 @@ class JobWorker:
         self._assignment.scheduled_run = setup if setup.definition.is_scheduled else None
         task = asyncio.create_task(self._run_once(setup), name=self._assignment.title)
         try:
-            await asyncio.shield(task)
+            await asyncio.wait([task])  # From Python 3.14 on, asyncio.shield would log a lost lease as an error.
+            task.result()
         finally:
             self._is_cancelled = not task.done()
             try:

@@ -94,6 +94,7 @@ def test_jobs_and_commands_work_despite_a_frozen_and_a_stopped_controller(three)
     assert three.ask("remove-workers", "work", on=third)["installed"] == []
     three.wait(lambda: not job_files.is_alive(steps(three, "steady")[-1][0]), "the removed job has stopped", 15)
     assert_one_process_at_a_time_and_no_slot_twice(three)
+    assert "Traceback" not in (three.root / f"{first}.log").read_text()
 
 
 @pytest.mark.long
