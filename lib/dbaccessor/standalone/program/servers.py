@@ -26,7 +26,8 @@ def find_problem(*, starts_member: bool) -> str | None:
         return None
     if _will_fork(uwsgi):
         # uWSGI forks without regard for the GIL, which may then belong to a thread that the worker does not have.
-        return f"uWSGI will fork its workers while dbaccessor's threads are running, so they may hang: {_UWSGI_REMEDY}"
+        # From Python 3.13 on, such a thread also stays in the interpreter's list of those that wait for a lock.
+        return f"uWSGI will fork while dbaccessor's threads run, so its workers may hang or crash: {_UWSGI_REMEDY}"
     if starts_member and not uwsgi.has_threads:
         return f"uWSGI suspends dbaccessor's threads between requests, so a crashed member stays down: {_UWSGI_REMEDY}"
     return None

@@ -183,6 +183,7 @@ else:
     assert finish(program) == "7"
 
 
+@pytest.mark.skipif(sys.version_info >= (3, 13), reason="after such a fork, Python 3.13 can crash in any lock")
 def test_worker_exits_normally_after_a_fork_that_bypasses_pythons_hooks(start):
     """The crash that this guards against depends on what is left on the stacks of the parent's threads."""
     code = """

@@ -209,6 +209,7 @@ os.wait()
 """
 
 
+@pytest.mark.skipif(sys.version_info >= (3, 13), reason="after such a fork, Python 3.13 can crash in any lock")
 def test_child_holds_its_own_replica_locks_after_a_fork_that_bypasses_pythons_hooks(pair):
     line = [sys.executable, "-c", FORK_WITHOUT_HOOKS, json.dumps(pair.arguments)]
 
