@@ -54,7 +54,7 @@ class ImpatientOperator(routine.Operator):
         self.settle()
         # A restore reports as dropped any member that the survivor still remembers, which it does for a few seconds.
         pulse_run.until(lambda: len(self._remembered_ids(survivor)) == 1, 30, f"{survivor} to forget {others}")
-        self._run(survivor, "restore-backup", file=_BACKUP, apply=survivor, partial=True)
+        self._run(survivor, "restore-backup", file=_BACKUP, apply=survivor, partial="true")
         self.settle()
 
     def lose_unpublished_member(self) -> None:
