@@ -106,5 +106,6 @@ def _can_raise(code, offset, event):
         return names[0] == "RESUME"
     if event == "c_return":
         return True
-    is_exit = [name for name in names if name != "SWAP"][:3] == ["LOAD_CONST"] * 3 and ahead[1].argval is None
+    first_three = [name for name in names if name != "SWAP"][:3]
+    is_exit = first_three in (["LOAD_CONST"] * 3, ["LOAD_COMMON_CONSTANT"] * 3) and ahead[2].argrepr == "None"
     return not is_exit and names[0] not in ("NOP", "PUSH_EXC_INFO", "POP_EXCEPT")
