@@ -31,6 +31,7 @@ import signal
 import sys
 import threading
 import time
+import traceback
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -67,6 +68,8 @@ def enable() -> None:
         os.register_at_fork(after_in_child=functools.partial(setattr, sys, "unraisablehook", sys.unraisablehook))
         # The hook must not be a Python function, because the dying thread has no memory for a frame.
         sys.unraisablehook = _events.put
+        # Python 3.15 imports modules for its first traceback, which fails if that reports a lack of descriptors.
+        traceback.format_exception(OSError())
 
 
 def enable_crash_limits(limit_report: Callable[[int, bytes], None]) -> None:
