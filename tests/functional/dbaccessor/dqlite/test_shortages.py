@@ -86,6 +86,7 @@ def test_write_lock_is_released_if_mmap_fails(tmp_path):
         assert asyncio.run(play(nodes)) == [(2,), (3,)]
 
 
+@pytest.mark.needs("cc")
 def test_node_accepts_connections_after_it_had_no_memory_for_one(tmp_path, monkeypatch):
     malloc = FailingMalloc(tmp_path)
     with contextlib.closing(WithEnvironment(tmp_path, malloc.environment, monkeypatch)) as nodes:
