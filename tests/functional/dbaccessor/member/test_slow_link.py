@@ -16,10 +16,11 @@ def play(scenario, root, *numbers):
 
 
 def test_slow_entry_causes_a_warning_but_no_election(tmp_path):
-    output = play("large_entry", tmp_path, 6, 25)
+    # The commit takes more than three seconds, even if one follower gets the whole link.
+    output = play("large_entry", tmp_path, 10, 25)
 
     (warning,) = [line for line in output.splitlines() if "had to wait" in line]
-    assert has_facts(warning, "6 MiB", "'main'", "lease-seconds")
+    assert has_facts(warning, "10 MiB", "'main'", "lease-seconds")
 
 
 @pytest.mark.long
