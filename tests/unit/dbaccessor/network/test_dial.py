@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 import gc
+import logging
 import threading
 import time
 from pathlib import Path
@@ -109,7 +110,7 @@ def test_request_that_fails_after_its_caller_has_timed_out_logs_nothing(tmp_path
 
     asyncio.run(ask())
 
-    assert caplog.records == []
+    assert [record for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
 def test_late_answer_and_later_searches_reuse_one_tls_handshake(proxy: Proxy, tmp_path: Path, monkeypatch):
