@@ -128,9 +128,9 @@ def test_the_databag_of_a_released_charm_is_read(context):
     relation = dataclasses.replace(RELATION, remote_app_data=told | {"secret-tls": SECRET.id})
     endpoints = tuple(f"10.77.0.{host}:17666" for host in (10, 11, 12))
 
-    found = seen(context, context.on.relation_changed(relation, remote_unit=0), relation)
+    events = seen(context, context.on.relation_changed(relation, remote_unit=0), relation)
 
-    assert found == [("database_changed", Database("app-shop", endpoints, told["tls-ca"], "CERT", "KEY"))]
+    assert events == [("database_changed", Database("app-shop", endpoints, told["tls-ca"], "CERT", "KEY"))]
 
 
 def test_there_is_no_event_without_the_fields_or_the_secret(context):

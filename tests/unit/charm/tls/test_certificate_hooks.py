@@ -158,7 +158,7 @@ def test_a_renewed_certificate_is_put_in_place_without_waiting_for_the_node(
 
 def test_untracked_secret_revision_is_removed(machine: Machine):
     replaced = testing.Secret(AUTHORITY.dump(), label=certificate_secret.LABEL, owner="app")
-    other = testing.Secret(AUTHORITY.dump(), label="somebody-else-s", owner="app")
+    other = testing.Secret(AUTHORITY.dump(), label="unrelated", owner="app")
     given = dataclasses.replace(state(relation(FOUNDED, OWN), "10.0.0.4/24"), secrets={replaced, other})
 
     machine.run(machine.context.on.secret_remove(other, revision=2), given)
@@ -171,7 +171,7 @@ def test_former_leader_tracks_the_newest_secret_revision(machine: Machine):
     fresh = signing.succeed(AUTHORITY, NOW, 8).dump()
     # Without an owner: ops.testing believes that no unit of the owner is ever told.
     replaced = testing.Secret(AUTHORITY.dump(), latest_content=fresh, label=certificate_secret.LABEL)
-    other = testing.Secret(AUTHORITY.dump(), latest_content=fresh, label="somebody-else-s")
+    other = testing.Secret(AUTHORITY.dump(), latest_content=fresh, label="unrelated")
     given = state(relation(FOUNDED, OWN), "10.0.0.4/24", leader=False)
 
     for secret, followed in ((replaced, fresh), (other, AUTHORITY.dump())):
