@@ -300,3 +300,19 @@ def test_a_job_cannot_dump_core_even_to_a_pipe(single):
 
     limit = min(abs(resource.getrlimit(resource.RLIMIT_CORE)[1]), 1)
     assert f"core limit ({limit}, {limit})" in single.until("limits", "last-error")["last-error"]
+
+
+@pytest.mark.long
+def test_a_job_runs_although_creating_its_database_is_slow(cluster):
+    cluster.program = ["-m", "programs.slow_creation_controllerd"]
+    program = """
+        @job(cron="@yearly", schema="CREATE TABLE seen (n)")
+        def patient(run):
+            run.db.execute("INSERT INTO seen VALUES (1)")
+    """
+    cluster.ready(1).install("patient", "1", program)
+
+    cluster.ask("run-job", "patient")
+
+    cluster.until("patient", "last-success")
+    assert cluster.rows("job-patient", "SELECT n FROM seen") == [[1]]
