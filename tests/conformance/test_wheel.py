@@ -1,6 +1,5 @@
 """The wheel alone runs the FastAPI example on three members, where the machine's libdqlite cannot be loaded."""
 
-import contextlib
 import itertools
 import json
 import os
@@ -10,12 +9,12 @@ import subprocess
 import sys
 import threading
 import time
-import urllib.request
 from pathlib import Path
 
 import pytest
 
 from plugins import member_processes
+from system.http_requests import try_request
 
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "docs" / "examples" / "shop"
@@ -42,10 +41,7 @@ def without_system_libraries(*words):
 
 def ask(n, path, method="GET"):
     """Return the body of a successful response, else None."""
-    request = urllib.request.Request(f"http://{ADDRESSES[n]}:18081{path}", method=method)
-    with contextlib.suppress(OSError), urllib.request.urlopen(request, timeout=30) as response:
-        return response.read()
-    return None
+    return try_request(f"http://{ADDRESSES[n]}:18081{path}", 30, method)
 
 
 def until(fact):

@@ -11,7 +11,6 @@ import subprocess
 import sys
 import textwrap
 import time
-import urllib.request
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -21,6 +20,7 @@ from dbaccessor import ownconf
 from dbaccessor.dqlite import library_file
 from plugins import library_version
 from system import preloaded, typed_commands
+from system.http_requests import try_request
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "how-to" / "embed-dbaccessor.md").read_text()
@@ -245,13 +245,10 @@ def test_ends_on_error_exits_inventory_and_a_new_process_serves(inventory: Inven
 def visit(url: str) -> int:
     """Return the web service's response, once it is listening. It counts visits, so a visit is never retried."""
     deadline = time.monotonic() + SECONDS
-    while True:
-        try:
-            with urllib.request.urlopen(url, timeout=SECONDS) as answer:
-                return json.load(answer)
-        except OSError:
-            assert time.monotonic() < deadline
-            time.sleep(0.02)
+    while (body := try_request(url, SECONDS)) is None:
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+    return json.loads(body)
 
 
 @pytest.mark.parametrize("server", ["uvicorn", "gunicorn"])

@@ -8,7 +8,6 @@ import os
 import subprocess
 import sys
 import time
-import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
@@ -25,6 +24,7 @@ from dbaccessor.state import backup_times  # noqa: E402
 from dbaccessor.support import files  # noqa: E402
 from monitoring import relations  # noqa: E402
 from system import prometheus_server, typed_commands  # noqa: E402
+from system.http_requests import try_request  # noqa: E402
 
 # The addresses from the manual's page. They are assigned to the network namespace's loopback device.
 ADDRESSES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
@@ -42,9 +42,7 @@ def mount(folder, options):
 
 
 def get(address, path):
-    with contextlib.suppress(OSError), urllib.request.urlopen(f"http://{address}:17667{path}", timeout=10) as answer:
-        return answer.read()
-    return b""
+    return try_request(f"http://{address}:17667{path}", 10) or b""
 
 
 def why_not_ready(directory):

@@ -15,6 +15,8 @@ from typing import Any
 
 import yaml
 
+from system.http_requests import try_request
+
 # Where scripts/setup unpacks the package.
 _UNPACKED = Path(__file__).parents[3] / "build" / "prometheus" / "usr" / "bin"
 
@@ -47,9 +49,7 @@ class Prometheus:
         return {series["metric"]["alertname"] for series in self.query('ALERTS{alertstate="firing"}')}
 
     def is_ready(self) -> bool:
-        with contextlib.suppress(OSError), urllib.request.urlopen(f"{self._url}/-/ready", timeout=10) as answer:
-            return bool(answer.status == 200)
-        return False
+        return try_request(f"{self._url}/-/ready", 10) is not None
 
 
 @contextlib.contextmanager
