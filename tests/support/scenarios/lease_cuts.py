@@ -148,8 +148,9 @@ class Story:
             f" waited {waited:.2f} s"
         )
         assert last < other.at
-        # If the leader can receive but not send, the others only find its successor after a request times out.
-        hung = TIMING.silence_seconds if leads and fault == "out" else 0.0
+        # A leader that is cut off in one direction still serves the bystander, whose wait then omits the election. The
+        # other controllers may not see the last renewal until they have found the next leader.
+        hung = TIMING.silence_seconds if leads and fault in ("out", "in") else 0.0
         assert other.at <= change + seconds + 1 + hung + waited
         # A holder that only loses responses renews once more. Entries that a leader had sent are committed by its
         # successor.
