@@ -1,8 +1,6 @@
 """Concurrent autocommit statements from threads and tasks, on a real member.
 
 tests/functional/dbaccessor/dqlite/test_sharing_leader.py tests the leader's side.
-
-tests/functional/dbaccessor/dqlite/test_sharing_leader.py has the leader's rules.
 """
 
 import asyncio
@@ -138,7 +136,9 @@ def test_a_failing_statement_changes_nothing_and_the_others_commit_once(db, toge
 
 
 def test_many_callers_use_few_connections(db, together, senders, monkeypatch):
-    # On a busy machine, a connection could otherwise expire and be replaced during the test.
+    # On a busy machine, a connection could otherwise expire and be replaced during the test. Those that earlier tests
+    # left in the pool already have their expiry time.
+    db._session._client._close_idle(lambda _: True)
     monkeypatch.setattr(write_window, "EXTRA_CONNECTION_SECONDS", 600)
     count = 3 * write_window.MAX_WRITES
 
