@@ -6,6 +6,7 @@ import re
 import shutil
 import threading
 
+import msgspec
 import pytest
 
 import dbaccessor
@@ -397,6 +398,19 @@ def test_member_that_bootstrapped_during_an_outage_stops_until_it_rejoins(one):
     one.boot(1, 2)
     one.settle(0, 0, 1, 2)
     assert one.connect().execute("SELECT n FROM t").fetchall() == [(7,)]
+
+
+@pytest.mark.long
+def test_members_that_were_killed_before_they_remembered_each_other_serve_despite_a_stray_one(three):
+    three.kill(0, 1, 2)
+    for n in (1, 2):
+        store = Store(three.root / str(n))
+        known = tuple(k for k in store.members().known if k.controller_id != three.addresses[3 - n])
+        store.save_members(msgspec.structs.replace(store.members(), known=known))
+
+    start_stray(three)
+
+    assert dbaccessor.connect(three.root / "1").execute("SELECT n FROM t").fetchall() == []
 
 
 @pytest.mark.long
