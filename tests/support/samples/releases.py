@@ -1,6 +1,7 @@
 """Unpacks a released version from the git history."""
 
 import functools
+import os
 import shutil
 import subprocess
 import sys
@@ -32,6 +33,7 @@ WITH_A_RECIPE = ("a271cc13", "21d2124b", "bb1954f6", "4dfd1735", "8bad80fe", "2b
 # The marks for a test of such a release, which may have to build that engine first.
 BUILDING = (pytest.mark.long, pytest.mark.timeout(900))
 SUPPORTED = [pytest.param(PREVIOUS, marks=BUILDING)]
+needs_memfd = pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="0.3.0 cannot use TLS on conda's Python")
 _BUILD = """
 from engine import errors, recipe
 try:

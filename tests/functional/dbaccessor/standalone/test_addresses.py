@@ -14,6 +14,7 @@ from clusters.embedded_members import Members
 from dbaccessor import dbapi
 from dbaccessor.state.store import Store
 from plugins import member_processes
+from samples import releases
 from system import private_dns
 
 SOCKETS = shutil.ignore_patterns("*.socket")
@@ -207,6 +208,7 @@ def upgrade_story(_, folder, library):
 
 
 @pytest.mark.long
+@releases.needs_memfd
 def test_members_of_version_0_3_0_are_upgraded_after_a_full_stop_and_can_then_move(tmp_path, released):
     private_dns.run(upgrade_story, tmp_path, str(released))
 

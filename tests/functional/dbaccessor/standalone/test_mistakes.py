@@ -1,7 +1,6 @@
 """Operator mistakes with real members' directories never replace a cluster or mix it with another."""
 
 import json
-import os
 import shutil
 import subprocess
 import sys
@@ -336,10 +335,7 @@ def test_a_staging_cluster_is_refreshed_from_a_backup(members, capsys, tmp_path)
             assert keys(staging, 0) == keys(members, 0) == set(range(1, count + 1))
 
 
-needs_memfd = pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="0.3.0 cannot use TLS on conda's Python")
-
-
-@needs_memfd
+@releases.needs_memfd
 def test_a_cluster_of_version_0_3_0_gets_one_id_after_a_full_stop(members, released):
     members.form(library=released)
     before = wait_until_healthy(members)
@@ -379,6 +375,7 @@ def test_two_rolling_restarts_from_a_release_keep_every_row_and_the_sql_function
 
 
 @pytest.mark.long
+@releases.needs_memfd
 @pytest.mark.parametrize("how", ["alone", "restore"])
 def test_members_that_version_0_3_0_left_behind_still_give_way(members, released, how):
     members.form(library=released)
