@@ -74,12 +74,12 @@ def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait 
     each would serve its own data under the same member list. Each therefore waits for a response from the newly listed
     members.
     """
-    # The remembered members lack one that joined just before this node was killed. Its response shows that it joined,
-    # unless the data is another controller's, as on a cloned machine.
-    joined = (
-        p.name for p in view.peers_with_data if p.epoch == identity.epoch and controller_of(p.name) == p.controller_id
-    )
-    others = {controller_of(name) for name in (*view.members, *joined)} - {identity.controller_id}
+    others = {controller_of(name) for name in view.members} - {identity.controller_id}
+    if others & view.foreign:
+        # This node does not remember a member that joined just before it was killed, so count the responses too. A node
+        # that remembers only itself must not do that: its disk may have been rolled back, and it would then lead alone.
+        names = (peer.name for peer in view.peers_with_data if peer.epoch == identity.epoch)
+        others |= set(map(controller_of, names)) - {identity.controller_id}
     if not others <= {*view.foreign, *conf.departed}:
         return None
     if view.foreign or not (unheard_ids := view.unheard & conf.others.keys()):

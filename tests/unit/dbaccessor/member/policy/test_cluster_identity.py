@@ -84,11 +84,19 @@ def test_node_without_peers_does_not_start_if_another_cluster_is_listed(members,
     assert "has the data of another cluster" in action.reason and "move its state directory" in action.remedy
 
 
-@pytest.mark.parametrize("remembered", [(), NAMES[:1], NAMES[:2]])
-def test_node_starts_if_a_member_that_it_does_not_remember_responds(remembered):
-    view = dataclasses.replace(stopped(remembered, "1"), peers=(silent("1"), member("2", name=NAMES[2])))
+def test_node_starts_if_a_member_that_it_does_not_remember_responds():
+    view = dataclasses.replace(stopped(NAMES[:2], "1"), peers=(silent("1"), member("2", name=NAMES[2])))
 
     assert isinstance(decide(view), Start)
+
+
+@pytest.mark.parametrize(("foreign", "reason"), [("1", "data of another cluster"), ("", "until controller 1 responds")])
+def test_node_that_was_rolled_back_to_when_it_ran_alone_waits_although_a_member_responds(foreign, reason):
+    peers = (silent("1"), member("2", name=NAMES[2]))
+
+    action = decide(dataclasses.replace(stopped(NAMES[:1], foreign), peers=peers, unheard=frozenset("1")))
+
+    assert isinstance(action, Wait) and reason in action.reason
 
 
 @pytest.mark.parametrize(
@@ -101,7 +109,7 @@ def test_node_starts_if_a_member_that_it_does_not_remember_responds(remembered):
     ids=["a clone of this machine", "an earlier epoch", "no data"],
 )
 def test_peer_without_its_own_data_of_this_epoch_does_not_let_the_node_start(peer):
-    view = dataclasses.replace(stopped(NAMES[:1], "1"), peers=(silent("1"), peer))
+    view = dataclasses.replace(stopped(NAMES[:2], "1"), peers=(silent("1"), peer))
 
     assert decide(view) == cluster_identity.foreign_data_wait("1")
 
