@@ -2,8 +2,7 @@
 
 The durations guarantee that once a holder's process has exited, another controller holds the lease within the lease's
 duration plus one second. The extra second is needed because an observer measures the duration from when it first *saw*
-the last renewal, which can be up to one poll late. If the holder was also the database leader, the failover time is
-added.
+the last renewal, which can be up to one poll late, and one failover later if the holder was also the database leader.
 
 If the database leader's machine vanishes, its connections are not closed, and the members only notice after a timeout
 (`dbaccessor.timing`). This may also delay a takeover. Holders that are still running keep their leases, because the

@@ -150,8 +150,8 @@ class Story:
         assert last < other.at
         # A leader that is cut off in one direction still serves the bystander, whose wait then omits the election. The
         # other controllers may not see the last renewal until they have found the next leader.
-        hung = TIMING.silence_seconds if leads and fault in ("out", "in") else 0.0
-        assert other.at <= change + seconds + 1 + hung + waited
+        seen_at = max(change, began + TIMING.silence_seconds) if leads and fault in ("out", "in") else change
+        assert other.at <= seen_at + seconds + 1 + waited
         # A holder that only loses responses renews once more. Entries that a leader had sent are committed by its
         # successor.
         more = (TIMING.renew_seconds(seconds) if fault == "in" else 0.0) + (TIMING.silence_seconds if leads else 0.0)
