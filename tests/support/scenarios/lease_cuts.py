@@ -48,6 +48,7 @@ TIMING = timings.for_latency()
 SOON_SECONDS = 0.3
 SLACK_SECONDS = 30.0
 ROLES_SECONDS = 60.0
+OUTCOMES = {"claimed", "extended", "revoked", "waited", "denied"}
 
 
 class HolderRecords:
@@ -257,14 +258,14 @@ def main(folder: Path, plan: dict[str, Any]) -> None:
             story = Story(cluster, acts, bystander, plan)
             for fault in plan["faults"]:
                 story.play(fault)
+        # The callers act at random, so a short plan may end before they have seen every outcome.
+        wait(lambda: not plan["keys"] or acts.counted().keys() >= OUTCOMES, f"all of {OUTCOMES}", SLACK_SECONDS)
         (folder / "enough").touch()
         acts.judge()
         through = asyncio.run(written(cluster.connector(*reversed(story.numbers))))
         judge(through)
         assert len({act.holder for act in through}) > 1
-        counted = acts.counted()
-        print(f"{sum(map(len, acts.of.values()))} acts, {len(through)} through the fence; {dict(counted)}")
-        assert not plan["keys"] or {"claimed", "extended", "revoked", "waited", "denied"} <= counted.keys()
+        print(f"{sum(map(len, acts.of.values()))} acts, {len(through)} through the fence; {dict(acts.counted())}")
         print("told")
 
 
