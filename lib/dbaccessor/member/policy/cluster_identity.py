@@ -75,9 +75,9 @@ def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait 
     members.
     """
     others = {controller_of(name) for name in view.members} - {identity.controller_id}
-    if others & view.foreign:
-        # This node does not remember a member that joined just before it was killed, so count the responses too. A node
-        # that remembers only itself must not do that: its disk may have been rolled back, and it would then lead alone.
+    if others & view.foreign or (view.foreign and not view.members):
+        # A node that was killed just after a join remembers too few members, or none, so count the responses too. A
+        # node that remembers only itself must not: its disk may have been rolled back, and it would then lead alone.
         names = (peer.name for peer in view.peers_with_data if peer.epoch == identity.epoch)
         others |= set(map(controller_of, names)) - {identity.controller_id}
     if not others <= {*view.foreign, *conf.departed}:

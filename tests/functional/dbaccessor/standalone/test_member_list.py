@@ -402,12 +402,10 @@ def test_member_that_bootstrapped_during_an_outage_stops_until_it_rejoins(one):
 
 @pytest.mark.long
 def test_members_that_were_killed_before_they_remembered_each_other_serve_despite_a_stray_one(three):
-    stores = {n: Store(three.root / str(n)) for n in (1, 2)}
-    for n, store in stores.items():
-        three.wait_for_status(n, lambda _, store=store: store.members().known)
     three.kill(0, 1, 2)
-    for n, store in stores.items():
-        known = tuple(k for k in store.members().known if k.controller_id != three.addresses[3 - n])
+    for n, remembered in ((1, three.addresses[:2]), (2, ())):
+        store = Store(three.root / str(n))
+        known = tuple(k for k in store.members().known if k.controller_id in remembered)
         store.save_members(msgspec.structs.replace(store.members(), known=known))
 
     start_stray(three)

@@ -84,8 +84,9 @@ def test_node_without_peers_does_not_start_if_another_cluster_is_listed(members,
     assert "has the data of another cluster" in action.reason and "move its state directory" in action.remedy
 
 
-def test_node_starts_if_a_member_that_it_does_not_remember_responds():
-    view = dataclasses.replace(stopped(NAMES[:2], "1"), peers=(silent("1"), member("2", name=NAMES[2])))
+@pytest.mark.parametrize("remembered", [NAMES[:2], ()])
+def test_node_starts_if_a_member_that_it_does_not_remember_responds(remembered):
+    view = dataclasses.replace(stopped(remembered, "1"), peers=(silent("1"), member("2", name=NAMES[2])))
 
     assert isinstance(decide(view), Start)
 
