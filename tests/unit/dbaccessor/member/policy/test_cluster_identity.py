@@ -100,6 +100,12 @@ def test_node_that_was_rolled_back_to_when_it_ran_alone_waits_although_a_member_
     assert isinstance(action, Wait) and reason in action.reason
 
 
+def test_node_that_remembers_nobody_still_waits_for_the_members_that_are_new_to_it():
+    view = dataclasses.replace(stopped((), ""), peers=(silent("1"), member("2", name=NAMES[2])), unheard=frozenset("1"))
+
+    assert "until controller 1 responds" in decide(view).reason
+
+
 @pytest.mark.parametrize(
     "peer",
     [
