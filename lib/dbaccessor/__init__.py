@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from dbaccessor.standalone.program.clusters import close_all
     from dbaccessor.standalone.settings import Options
 
-__version__ = "0.11.0"
+__version__ = "0.12.0"
 
 __all__ = [
     "Batch",

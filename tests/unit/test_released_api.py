@@ -56,7 +56,7 @@ def test_the_previous_controllerd_can_run_the_import_check_of_the_new_files(tmp_
     (info / "entry_points.txt").write_text("[ha_controller.manifolds]\ncensus = census:manifolds\n")
     (tmp_path / "census.py").write_text("raise OSError('no such table')")
 
-    done = run_python("-m", "controller.packages.importcheck", tmp_path)
+    done = run_python("-m", "controller.plugins.import_check", tmp_path)
 
     assert "no such table" in done.stdout + done.stderr
 

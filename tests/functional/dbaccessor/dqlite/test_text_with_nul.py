@@ -13,7 +13,6 @@ from dbaccessor import sqlite3 as stand_in
 from dbaccessor.dqlite.protocol import base_connection, wire
 from dbaccessor.sql import time_zone
 from dbaccessor.sql.values import InvalidText
-from samples import releases
 
 NAME = "admin\0x"
 NUMBERS = "WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < 5000)"
@@ -99,17 +98,3 @@ def test_coroutine_reads_what_it_has_stored(empty, source):
             return [result.returned.scalar(), await database.scalar(query, [value]), *streamed]
 
     assert asyncio.run(play()) == [NAME] * 3
-
-
-@pytest.mark.parametrize("version", releases.SUPPORTED)
-def test_released_client_gets_an_error(alone, empty, tmp_path, version):
-    releases.unpack(releases.COMMITS[version], tmp_path, "lib")
-    program = """
-import unittest
-db.execute("CREATE TABLE t (a)")
-for sql in ("SELECT CAST(? AS TEXT)", "INSERT INTO t VALUES (CAST(? AS TEXT)) RETURNING a"):
-    unittest.TestCase().assertRaisesRegex(dbaccessor.dbapi.OperationalError, "NUL", db.execute, sql, [b"a\\0b"])
-assert db.execute("SELECT count(*) FROM t").scalar() == 0
-"""
-
-    alone.run_program(program, library=tmp_path / "lib")

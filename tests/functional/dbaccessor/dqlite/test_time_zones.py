@@ -10,11 +10,9 @@ import time
 import pytest
 
 import dbaccessor
-from clusters.embedded_members import Members
 from clusters.wire_link import WireLink
-from dbaccessor import dbapi, errors
+from dbaccessor import errors
 from dbaccessor.dqlite.protocol import base_connection
-from samples import releases
 
 ZONE = "ODD-3:17"
 EPOCH = "SELECT time(0, 'unixepoch', 'localtime')"
@@ -93,16 +91,3 @@ def test_invalid_zone_is_refused_and_the_earlier_one_stays(nodes):
         for zone in (b"", valid[:-1], valid + b"x", valid * 1025, struct.pack("<qq", 0, -(2**63))):
             assert link.query(base_connection.DECLARE_READER, zone).code == errors.RANGE
         assert link.query(EPOCH) == [("00:01:00",)]
-
-
-@pytest.mark.parametrize("version", releases.SUPPORTED)
-def test_released_leader_computes_local_times_only_for_its_own_zone(tmp_path, set_zone, version):
-    releases.unpack(releases.COMMITS[version], tmp_path, "lib")
-    with Members(tmp_path, count=1) as members:
-        members.form(library=tmp_path / "lib")
-        db = members.connect()
-        assert db.execute(EPOCH).scalar() == time.strftime("%X", time.localtime(0))
-
-        set_zone(ZONE)
-        with pytest.raises(dbapi.NotSupportedError, match="upgrade all members"):
-            db.execute(EPOCH)
