@@ -27,7 +27,7 @@ from controller.unit.failure import Failure
 from db_cluster import UnitBag
 from dbaccessor.problems.catalogue import Code
 from dbaccessor.problems.problem import Problem
-from dbaccessor.state.identity import Members
+from dbaccessor.state.reading import NewerFile
 from dbaccessor.support import files, natural_order
 from hook_facts import Facts
 
@@ -50,9 +50,8 @@ def take_over(model: ops.Model, facts: Facts) -> Facts:
     own_bag = dataclasses.replace(facts.own, storage=model.storages[storage.NAME][0].full_id)
     is_ours = facts.app.cluster_uuid in ("", facts.node_identity.cluster_uuid)
     if not own_bag.controller_id and facts.node_identity.cluster_uuid and is_ours:
-        member_ids = {k.controller_id for k in _read_json("members.json", Members).known if not k.dropped}
         own_bag = dataclasses.replace(
-            own_bag, former_members=tuple(natural_order.sort({facts.controller_id, *member_ids}))
+            own_bag, former_members=tuple(natural_order.sort({facts.controller_id, *_former_member_ids()}))
         )
     if not (reason := reason_to_reject(facts)):
         return dataclasses.replace(facts, own=own_bag)
@@ -68,6 +67,15 @@ def take_over(model: ops.Model, facts: Facts) -> Facts:
     disk = hook_facts.Identity(facts.node_identity.cluster_uuid if is_ours else "")
     own_bag = UnitBag(address=own_bag.address, storage=own_bag.storage, former_members=own_bag.former_members)
     return dataclasses.replace(facts, conf_on_disk=None, node_identity=disk, own=own_bag, node_state="")
+
+
+def _former_member_ids() -> set[str]:
+    from dbaccessor.state.store import Store  # Importing it would slow down every other hook.
+
+    try:
+        return {k.controller_id for k in Store(paths.STATE_DIR).members().known if not k.dropped}
+    except NewerFile:
+        return set()  # controllerd refuses this data, and reports why.
 
 
 def reason_to_reject(facts: Facts) -> str | None:

@@ -135,6 +135,8 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "controller.unit.database_records",
         "controller.unit.old_storage",
         "dbaccessor.state.identity",
+        "dbaccessor.state.reading",
+        "dbaccessor.state.store",  # Only a unit that takes over old storage loads it.
         "dbaccessor.support.text.reader",
         "dbaccessor.support.text.yaml_text",
         "controller.api.external_ca",

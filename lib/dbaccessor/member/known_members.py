@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 
 import msgspec
 
-from dbaccessor.state.identity import Known, Members
+from dbaccessor.state.identity import Identity, Known, Members
 from dbaccessor.state.store import Store
 
 log = logging.getLogger(__name__)
 
 
 class KnownMembers:
-    """Holds the contents of members.json in the `members` attribute."""
+    """Holds the contents of members.json in the `members` attribute.
+
+    While the node is stopped, `logged_names` has the members that its raft log lists, and `members` includes them.
+    """
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -21,10 +25,30 @@ class KnownMembers:
         # The number of calls to `load`. If it changes while a caller is reading database rows, those rows are outdated.
         self.loads = 0
         self.members = Members()
+        self.logged_names: tuple[str, ...] = ()
+        self._read_for: Identity | None = None
 
     def load(self) -> None:
-        self.members = self._store.members()
+        self.members = self._store.recorded_members()
         self.loads += 1
+        self._forget_log()
+
+    async def poll(self, identity: Identity | None, *, running: bool) -> bool:
+        """Read a stopped node's log, only once because it does not change. Return whether it was read just now."""
+        if running or identity is None:
+            self._forget_log()
+            return False
+        if identity == self._read_for:
+            return False
+        logged_roles = await asyncio.to_thread(self._store.logged_roles)
+        self.save(known=self._store.add_logged(self.members, logged_roles).known)
+        self.logged_names = tuple(logged_roles)
+        self._read_for = identity
+        return True
+
+    def _forget_log(self) -> None:
+        self.logged_names = ()
+        self._read_for = None
 
     @property
     def dropped(self) -> tuple[Known, ...]:

@@ -93,7 +93,9 @@ class Monitor:
         if identity is None or conf is None:
             return None
         claim = self.peer_news.claim
-        if claim is not None and claim[0] == identity.dqlite_id and not identity.claimed_by:
+        # A running node that has not responded may have members that are not recorded yet.
+        knows_members = not self.node.running or bool(cluster_view.members)
+        if claim is not None and claim[0] == identity.dqlite_id and not identity.claimed_by and knows_members:
             nodes = {k.name for k in self.roster.known.members.known} | {m.name for m in cluster_view.members}
             if cluster_identity.may_be_stray(conf, identity, nodes):
                 identity = msgspec.structs.replace(identity, claimed_by=claim[1])
@@ -145,7 +147,9 @@ class Monitor:
             self.disk.record_failure(failure)
         self.disk.poll()
         await self.node.poll()
-        await self.start_permit.poll(self.identity, running=self.node.running)
+        self.start_permit.poll(running=self.node.running)
+        if await self.roster.known.poll(self.identity, running=self.node.running):
+            self.roster.update_addresses()
         cluster_view = self.cluster_view()
         self.node.record_leader(cluster_view.leader)
         backlog = self.node.terms.backlog if self.node.terms is not None else Backlog()
@@ -222,7 +226,7 @@ class Monitor:
             recorded_by=members.recorded_by,
             peers_asked=self.peers.has_polled(self.dialer.others()),
             may_start=self.start_permit.given,
-            last_members=tuple(m.name for m in cluster_view.members) or self.start_permit.logged_members,
+            last_members=tuple(m.name for m in cluster_view.members) or self.roster.known.logged_names,
             hold_seconds=self.dialer.timing.hold_seconds,
         )
 

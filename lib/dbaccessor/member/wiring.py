@@ -93,7 +93,7 @@ class Parts:
         self._create_peers()
         self._create_databases(application)
         self._create_leader()
-        self._create_steps(StartPermit(start_permit, self.store.data_dir), workers)
+        self._create_steps(StartPermit(start_permit), workers)
         self._create_reports(request_hook, workers)
         self.background = self._create_background()
         self.optional = self._create_optional()

@@ -252,7 +252,7 @@ def _connector_of_local_client(directory: Path) -> OutsideConnector:
         reader.read()
         current = reader.conf or initial
         with contextlib.suppress(OSError, NewerFile):
-            current = member_list.corrected(current, store.members())
+            current = member_list.corrected(current, store.recorded_members())
         if current.listen and current.listen_address:
             return {**current.db_bind_addresses, current.controller_id: from_here(current.listen_address)}
         return current.db_bind_addresses

@@ -124,13 +124,13 @@ def finish(store: Store) -> str | None:
             store.delete_unfinished_data()  # The first release did not use staging, and may have left partial data.
     elif operation in _REPLACING:
         store.swap_in_staging(_REPLACING[operation], journal.replaced)
-        _leave_behind(store, identity, journal.left, [k for k in store.members().known if k.dropped])
+        _leave_behind(store, identity, journal.left, [k for k in store.recorded_members().known if k.dropped])
         store.clear_db_state()
     elif store.has_files():
         store.mark(identity.dqlite_id)
         node.recover(store.data_dir, identity.dqlite_id, identity.name)
         dropped = [Known(controller_of(name), name) for name in journal.dropping]
-        _leave_behind(store, identity, dropped, store.members().known)
+        _leave_behind(store, identity, dropped, store.recorded_members().known)
     store.delete_staging()
     store.clear_journal()
     return f"an interrupted {operation} to epoch {journal.epoch} was {'completed' if is_final else 'undone'}"
@@ -141,7 +141,7 @@ def _leave_behind(store: Store, identity: Identity, left_behind: Sequence[Known]
 
     This node keeps contacting dropped members until they know the new epoch. The records in `existing` are kept.
     """
-    members = store.members()
+    members = store.recorded_members()
     addresses = {**members.addresses, **{k.controller_id: k.address for k in left_behind if k.address}}
     dropped = [
         Known(k.controller_id, k.name, addresses.get(k.controller_id, ""), k.role, dropped=True) for k in left_behind

@@ -54,7 +54,8 @@ class StateReader:
             state="member",
         )
 
-    def members(self) -> Members:
+    def recorded_members(self) -> Members:
+        """Return members.json, which may lack the newest members. To find out who they are, use `Store.members`."""
         return self._load(MEMBERS, Members) or Members()
 
     def journal(self) -> Journal | None:

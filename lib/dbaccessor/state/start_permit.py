@@ -6,12 +6,8 @@ once the node runs. `dbaccessor.member.policy.after_reboot` decides what a node 
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from pathlib import Path
-
-from dbaccessor.dqlite.raft import membership
-from dbaccessor.state.identity import Identity
 
 log = logging.getLogger(__name__)
 
@@ -19,16 +15,12 @@ log = logging.getLogger(__name__)
 class StartPermit:
     """Tracks whether the node may start after a reboot. If `file` is None (there is no charm), it always may."""
 
-    def __init__(self, file: Path | None, data_dir: Path) -> None:
+    def __init__(self, file: Path | None) -> None:
         self._file = file
-        self._data_dir = data_dir
-        self._read_for: Identity | None = None
         self.given = file is None
-        # The members listed in the stopped node's raft log. Read only while `given` is False.
-        self.logged_members: tuple[str, ...] = ()
 
-    async def poll(self, identity: Identity | None, *, running: bool) -> None:
-        """Update `given` and `logged_members`. Raises OSError if the log cannot be read."""
+    def poll(self, *, running: bool) -> None:
+        """Update `given`."""
         if self.given or self._file is None:
             return
         if running:
@@ -42,7 +34,3 @@ class StartPermit:
                 )
         elif self._file.exists():
             self.given = True
-        elif identity != self._read_for:
-            # Read the log only once for each identity, because it does not change while the node is stopped.
-            self.logged_members = await asyncio.to_thread(membership.names, self._data_dir)
-            self._read_for = identity

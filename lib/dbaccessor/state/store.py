@@ -9,14 +9,15 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 
-from dbaccessor import errors
+from dbaccessor import conf, errors
 from dbaccessor.dqlite import node_dir
-from dbaccessor.dqlite.raft import disk_log, salvage
-from dbaccessor.state.identity import DbState, Identity, Journal, Members
+from dbaccessor.dqlite.raft import disk_log, membership, salvage
+from dbaccessor.state.identity import DbState, Identity, Journal, Known, Members, controller_of, merge_known
 from dbaccessor.state.reading import DATA as DATA
 from dbaccessor.state.reading import DB_STATE, IDENTITY, JOURNAL, MARKER, MEMBERS, StateReader
 from dbaccessor.support import files
@@ -37,6 +38,36 @@ class Store(StateReader):
         # If the directory is deleted or moved under a running node, it must not be recreated with only some of its
         # files.
         self._may_create = not os.path.exists(state_dir)  # noqa: PTH110  # Unlike Path.exists, it never raises.
+
+    def members(self) -> Members:
+        """Return what this node knows about the members, including those that only its raft log lists."""
+        return self.add_logged(self.recorded_members(), self.logged_roles())
+
+    def logged_roles(self) -> dict[str, str]:
+        """Return the role of each member in the raft log, by raft name. An unreadable log lists no members."""
+        try:
+            return membership.roles(self.data_dir)
+        except OSError:
+            return {}  # No node starts on such a log, and the attempt reports why.
+
+    def add_logged(self, members: Members, logged_roles: Mapping[str, str]) -> Members:
+        """Add the members in the raft log to `members`, because members.json follows the log up to two seconds late.
+
+        The log can also be the older of the two, as a spare receives no entries. It therefore never removes a member or
+        brings back one that has left, and it is ignored if it ends before this node joined.
+        """
+        recorded_names = {known.name for known in members.known if known.role or known.dropped}
+        new_names = logged_roles.keys() - recorded_names
+        if not new_names or (identity := self.identity()) is None or identity.name not in logged_roles:
+            return members
+        listed = conf.written_conf(self.state_dir)
+        gone_ids = () if listed is None else (*listed.departed, *listed.leaving, *listed.removed)
+        additions = (
+            Known(controller_id, name, members.addresses.get(controller_id, ""), logged_roles[name])
+            for name in new_names
+            if (controller_id := controller_of(name)) not in gone_ids
+        )
+        return msgspec.structs.replace(members, known=merge_known(members.known, additions))
 
     def save_identity(self, identity: Identity) -> None:
         self._save(IDENTITY, identity)
@@ -63,7 +94,7 @@ class Store(StateReader):
         recorded role is cleared too, because the next identity begins without a vote and without a log.
         """
         identity = self.identity()
-        members = self.members()
+        members = self.recorded_members()
         cluster = identity.cluster_uuid if identity is not None else cluster_uuid
         held = tuple(dict.fromkeys((*members.held, cluster)))
         reset_members = msgspec.structs.replace(members, role="", closed=0, held=held, foreign=(), unheard=())
@@ -92,7 +123,7 @@ class Store(StateReader):
 
     def is_blank(self) -> bool:
         """Return whether no node has ever had data here, or begun to join."""
-        return self.identity() is None and not self.has_files() and not self.members().held
+        return self.identity() is None and not self.has_files() and not self.recorded_members().held
 
     def fingerprint(self) -> str:
         """Return a string that tells the data directory apart from any copy of it, or "" if it does not exist."""
@@ -110,7 +141,7 @@ class Store(StateReader):
 
         libdqlite does not notice the loss.
         """
-        return salvage.missing(disk_log.closed_until(self.data_dir), self.members().closed)
+        return salvage.missing(disk_log.closed_until(self.data_dir), self.recorded_members().closed)
 
     def require_replaceable_data(self) -> None:
         """Raise Refused if the data directory is a link or a mount point. New data would end up on the wrong disk."""

@@ -80,7 +80,7 @@ def target(into: Path, chosen: Identity | None, *, cluster_uuid: str | None = No
     try:
         stored = store.identity()
         # Read these files only to fail early: the recovery needs some of them after its point of no return.
-        store.members()
+        store.recorded_members()
         store.journal()
         store.require_replaceable_data()
     except (NewerFile, errors.Refused) as error:
@@ -205,7 +205,7 @@ def _find_removed_ids(store: Store) -> set[str]:
     configuration = configuration_of(store.state_dir)
     if configuration is None or configuration.mode is not Mode.CHARM:
         return set()
-    members = store.members()
+    members = store.recorded_members()
     known_ids = {member.controller_id for member in members.known}
     if configuration.controller_id not in known_ids:
         return set()
@@ -279,7 +279,7 @@ def ask_other_controllers(
     candidates = [candidate for candidate in candidates if not is_foreign(candidate, where)]
     where = dataclasses.replace(where, is_forced=force)
     configuration = configuration_of(where.store.state_dir)
-    addresses = dict(where.store.members().addresses)
+    addresses = dict(where.store.recorded_members().addresses)
     for candidate in candidates:
         addresses |= candidate.members.addresses
     addresses |= {k.controller_id: k.address for k in comparison.members_known(candidates) if k.address}

@@ -146,6 +146,24 @@ def batches(fd: int) -> Iterator[Batch]:
         batch = _read_batch(fd, batch.end)
 
 
+def may_have_change(fd: int) -> bool:
+    """Return False if a segment has no membership change. It verifies no checksum, so it is faster than `batches`."""
+    offset = WORD.size
+    while len(head := os.pread(fd, _BATCH.size + ENTRY.size, offset)) == _BATCH.size + ENTRY.size:
+        count = _BATCH.unpack_from(head)[2]
+        if not 0 < count <= _MAX_ENTRIES:
+            break
+        headers = head[_BATCH.size :] if count == 1 else os.pread(fd, count * ENTRY.size, offset + _BATCH.size)
+        if len(headers) < count * ENTRY.size:
+            break
+        offset += _BATCH.size + len(headers)
+        for _, kind, size in ENTRY.iter_unpack(headers):
+            if kind == CHANGE:
+                return True
+            offset += padded(size)
+    return False
+
+
 def parse_batch(read: Callable[[int, int], bytes | memoryview], offset: int) -> Batch | None:
     """Return the batch at `offset`, None if its header is damaged. The file may end before the batch's data does.
 

@@ -75,13 +75,6 @@ def start_problem(view: View, conf: ControllerConf, identity: Identity) -> Wait 
     members.
     """
     others = {controller_of(name) for name in view.members} - {identity.controller_id}
-    # A node that was killed just after a join remembers too few members, or none, so responding peers count too. They
-    # don't count if it remembers only itself, because its disk may have been rolled back, and it would then lead alone.
-    remembers_nobody = not view.members
-    remembers_foreign_member = not others.isdisjoint(view.foreign)
-    if view.foreign and (remembers_nobody or remembers_foreign_member):
-        names = (peer.name for peer in view.peers_with_data if peer.epoch == identity.epoch)
-        others |= set(map(controller_of, names)) - {identity.controller_id}
     if not others <= {*view.foreign, *conf.departed}:
         return None
     if view.foreign or not (unheard_ids := view.unheard & conf.others.keys()):

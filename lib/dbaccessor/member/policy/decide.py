@@ -171,7 +171,8 @@ def _decide_while_stopped(view: View, conf: ControllerConf, identity: Identity) 
         return tentative_epoch.withdrawn(objection) if objection else Inquire(Code.RESTORE_ASKING().text)
     if not view.peers_asked:
         return Wait("peers", Code.CHECKING_EPOCH())
-    if cluster_wait := cluster_identity.start_problem(view, conf, identity):
+    # A node that knows no members, not even itself, has only just joined, and cannot lead.
+    if view.members and (cluster_wait := cluster_identity.start_problem(view, conf, identity)):
         return cluster_wait
     if restore_wait := tentative_epoch.wait_for_restored(view, identity):
         return restore_wait

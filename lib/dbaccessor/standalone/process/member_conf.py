@@ -10,7 +10,7 @@ from dbaccessor.standalone import member_names
 from dbaccessor.standalone.settings import Settings
 from dbaccessor.state import member_list
 from dbaccessor.state.identity import Identity
-from dbaccessor.state.reading import StateReader
+from dbaccessor.state.store import Store
 from dbaccessor.support.text import spelling
 
 
@@ -27,7 +27,7 @@ def write(
 
     `cluster` is the cluster's name as the other members spell it. Raises BadConf, leaving the file unchanged.
     """
-    reader = StateReader(state_dir)
+    store = Store(state_dir)
     current_conf = conf.written_conf(state_dir)
     arguments = member_list.Arguments(
         local_id=settings.local_id,
@@ -37,13 +37,13 @@ def write(
         news=news,
         nodeless=nodeless,
     )
-    effective = member_list.decide(arguments, member_list.Stored(current_conf, reader.members(), reader.identity()))
+    effective = member_list.decide(arguments, member_list.Stored(current_conf, store.members(), store.identity()))
     _check_secret(settings, state_dir, current_conf, effective.departed)
     ownconf.write(
         state_dir,
         arguments.local_id,
         effective.addresses,
-        cluster=cluster or _cluster_name(settings, current_conf or reader.identity(), found=found),
+        cluster=cluster or _cluster_name(settings, current_conf or store.identity(), found=found),
         found=found,
         departed=effective.departed,
         tls="off" if settings.secret is None else "required",

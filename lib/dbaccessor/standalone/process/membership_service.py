@@ -161,7 +161,7 @@ class _Service:
         view = self._worker.view
         if not view.members or not (view.leading or view.leader_answer is not None):
             return set()
-        remembered = {known.controller_id for known in Store(self._state_dir).members().known}
+        remembered = {known.controller_id for known in Store(self._state_dir).recorded_members().known}
         return (conf.others.keys() & conf.kept) - remembered - {controller_of(member.name) for member in view.members}
 
     async def _execute(self, request: Request) -> str:

@@ -58,11 +58,11 @@ def test_last_entry_on_disk_of_running_node_matches_libdqlite(nodes: InProcess, 
     assert live == stopped == told
     assert told.index >= writes + 2
     assert has_snapshot == (writes == WRITES)
-    assert membership.names(directory) == (nodes.name(0),)
+    assert tuple(membership.roles(directory)) == (nodes.name(0),)
     if has_snapshot:  # It tells the members too, once the library has deleted the segment with their last change.
         for segment in directory.glob("0*-*"):
             segment.unlink()
-        assert membership.names(directory) == (nodes.name(0),)
+        assert tuple(membership.roles(directory)) == (nodes.name(0),)
 
 
 def test_last_entry_of_a_live_directory_copy_matches_libdqlite(nodes: InProcess, tmp_path: Path):
@@ -105,5 +105,5 @@ def test_follower_logs_on_disk_hold_all_acknowledged_entries(nodes: InProcess):
     read = [disk_log.last_entry_on_disk(nodes.directory(i)).index for i in range(3)]
     assert read == [entry.index for entry in told]
     assert sorted(read)[1] >= 50
-    logged = [sorted(membership.names(nodes.directory(i))) for i in range(3)]
+    logged = [sorted(membership.roles(nodes.directory(i))) for i in range(3)]
     assert logged == [sorted(map(nodes.name, range(3)))] * 3

@@ -6,10 +6,13 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from clusters.loopback import Cluster
 from clusters.offline import hactl, insert, rows
+from dbaccessor.modes import Mode
+from dbaccessor.state.store import Store
 from samples.raft_logs import zeroed
 
 
@@ -47,6 +50,27 @@ def test_stopped_members_whose_directories_were_moved_continue_with_every_row(cl
 
     cluster.wait(lambda: cluster.serving(0, 1, 2) and cluster.role_counts(0) == (3, 0, 0), "all serve again")
     assert rows(cluster, range(3)) == list(range(10))
+
+
+@pytest.mark.long
+def test_members_that_were_moved_before_they_had_recorded_each_other_stay_one_cluster(tmp_path):
+    with Cluster(tmp_path, mode=Mode.IN_PROCESS) as cluster:
+        cluster.form(3)
+        insert(cluster, range(3), range(5))
+        cluster.kill(0, 1, 2)
+        stores = [Store(cluster.state_dir(n)) for n in range(3)]
+        cluster_id = stores[0].identity().epoch.cluster_id
+        for n, store in enumerate(stores):
+            recorded = store.recorded_members()
+            local = tuple(known for known in recorded.known if known.controller_id == str(n))
+            store.save_members(msgspec.structs.replace(recorded, known=local))
+        move(cluster, 0, 1, 2)
+
+        cluster.start(0, 1, 2)
+
+        cluster.wait(lambda: cluster.serving(0, 1, 2) and cluster.role_counts(0) == (3, 0, 0), "all serve again")
+        assert {store.identity().epoch.cluster_id for store in stores} == {cluster_id}
+        assert rows(cluster, range(3)) == list(range(5))
 
 
 def test_a_lone_controller_whose_directory_was_moved_continues_with_every_row(cluster):

@@ -73,6 +73,12 @@ CHANGES = (
         "::test_only_a_node_that_bootstrapped_and_is_still_alone_may_be_stray",
     ),
     Change(
+        "a node that was stopped just after a join takes itself for the only member",
+        "dbaccessor.state.store:Store.logged_roles",
+        "lambda self: {}",
+        "tests/unit/dbaccessor/state/test_store.py::test_members_include_those_that_only_the_log_lists",
+    ),
+    Change(
         "a new member with a secret and no list starts a cluster of one",
         "dbaccessor.standalone.settings:check_complete",
         "lambda settings, members: original(settings, members) if members else None",

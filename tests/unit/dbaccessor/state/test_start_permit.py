@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 from dbaccessor.state.start_permit import StartPermit
-from samples.situations import ME
 
 
 def polled_permit(file: Path | None, *, running: bool = False) -> StartPermit:
     """Return the permit after one poll."""
-    permit = StartPermit(file, Path("/nowhere"))
-    asyncio.run(permit.poll(ME, running=running))
+    permit = StartPermit(file)
+    permit.poll(running=running)
     return permit
 
 
@@ -26,7 +24,7 @@ def test_a_hook_gives_the_permit_by_creating_the_file(tmp_path: Path):
     assert not permit.given
 
     file.touch()
-    asyncio.run(permit.poll(ME, running=False))
+    permit.poll(running=False)
 
     assert permit.given
 

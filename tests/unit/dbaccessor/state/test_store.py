@@ -10,7 +10,7 @@ import sys
 import msgspec
 import pytest
 
-from dbaccessor import errors
+from dbaccessor import conf, errors
 from dbaccessor.state import disk_changes
 from dbaccessor.state.identity import (
     DbState,
@@ -26,6 +26,7 @@ from dbaccessor.state.identity import (
 from dbaccessor.state.reading import MARKER, NewerFile
 from dbaccessor.state.store import Store
 from message_facts import with_facts
+from samples import raft_logs
 
 IDENTITY = Identity(cluster_uuid="u", controller_id="0", dqlite_id=7, epoch=Epoch(1, "ab"))
 
@@ -47,6 +48,34 @@ def test_saved_identity_members_and_journal_are_read_back(store):
     assert store.journal() is None
     assert stat.S_IMODE((store.state_dir / "identity.json").stat().st_mode) == 0o600
     assert stat.S_IMODE(store.state_dir.stat().st_mode) == 0o700
+
+
+def log_members(store, *names):
+    store.save_identity(IDENTITY)
+    store.make_data_dir(IDENTITY.dqlite_id)
+    (store.data_dir / "open-1").write_bytes(raft_logs.FORMAT + raft_logs.change(*names))
+
+
+def test_members_include_those_that_only_the_log_lists(store):
+    local, former = Known("0", IDENTITY.name, role="voter"), Known("3", "controller-3-4", dropped=True)
+    store.save_members(Members(known=(local, former), addresses={"1": "10.0.0.1"}))
+    log_members(store, IDENTITY.name, former.name, "controller-1-9")
+
+    assert store.members().known == (local, Known("1", "controller-1-9", "10.0.0.1", "spare"), former)
+
+
+def test_outdated_log_does_not_bring_back_a_departed_member(store):
+    log_members(store, IDENTITY.name, "controller-1-9")
+    listed = conf.ControllerConf(controller_id="0", generation=1, departed=("1",))
+    (store.state_dir / conf.FILE_NAME).write_bytes(msgspec.json.encode(listed))
+
+    assert [known.name for known in store.members().known] == [IDENTITY.name]
+
+
+def test_log_that_ends_before_the_node_joined_adds_no_members(store):
+    log_members(store, "controller-1-9", "controller-2-9")
+
+    assert store.members().known == ()
 
 
 def test_empty_store_returns_defaults_without_an_error(store):

@@ -152,39 +152,47 @@ def test_membership_comes_from_the_newest_configuration_entry(tmp_path: Path):
     closed(tmp_path, 3, 1, 1).write_bytes(FORMAT + change("a", "b"))
     opened(tmp_path, 1, 1, tail=change("a", "b", "c") + batch(1) + bytes(64))
 
-    assert membership.names(tmp_path) == ("a", "b", "c")
+    assert tuple(membership.roles(tmp_path)) == ("a", "b", "c")
 
 
 def test_membership_ignores_a_torn_configuration_entry(tmp_path: Path):
     opened(tmp_path, 1, 1, tail=change("a", "b") + change("a", "b", "c")[:-8] + bytes(64))
 
-    assert membership.names(tmp_path) == ("a", "b")
+    assert tuple(membership.roles(tmp_path)) == ("a", "b")
 
 
 def test_membership_falls_back_to_the_snapshot(tmp_path: Path):
     snapshot(tmp_path, 1, 2, members("a", "b"))
     opened(tmp_path, 1, 1, 1)
 
-    assert membership.names(tmp_path) == ("a", "b")
+    assert tuple(membership.roles(tmp_path)) == ("a", "b")
 
 
 def test_membership_ignores_segments_before_a_received_snapshot(tmp_path: Path):
     closed(tmp_path, 1, 1, 1).write_bytes(FORMAT + change("a", "b"))
     snapshot(tmp_path, 2, 50, members("a", "b", "c"))
 
-    assert membership.names(tmp_path) == ("a", "b", "c")
+    assert tuple(membership.roles(tmp_path)) == ("a", "b", "c")
+
+
+def test_membership_skips_the_segments_that_a_snapshot_covers(tmp_path: Path):
+    closed(tmp_path, 1, 1, 1).write_bytes(FORMAT + change("a", "b"))
+    snapshot(tmp_path, 2, 50, members("a", "b", "c"))
+    closed(tmp_path, 51, 2, 2)
+
+    assert membership.roles(tmp_path) == {"a": "voter", "b": "voter", "c": "spare"}
 
 
 def test_membership_is_empty_without_a_log_or_with_unknown_encoding(tmp_path: Path):
-    assert membership.names(tmp_path / "none") == ()
+    assert tuple(membership.roles(tmp_path / "none")) == ()
     snapshot(tmp_path, 2, 50, b"\2" + members("a")[1:])
-    assert membership.names(tmp_path) == ()
+    assert tuple(membership.roles(tmp_path)) == ()
 
 
 def test_membership_is_empty_if_a_segment_has_an_unknown_format(tmp_path: Path):
     snapshot(tmp_path, 1, 2, members("a", "b"))
     (tmp_path / "open-1").write_bytes(struct.pack("<Q", 2) + change("a", "b", "c"))
-    assert membership.names(tmp_path) == ()
+    assert tuple(membership.roles(tmp_path)) == ()
 
 
 def test_newlog_writes_a_valid_log_with_one_member(tmp_path: Path):
@@ -199,7 +207,7 @@ def test_newlog_writes_a_valid_log_with_one_member(tmp_path: Path):
 
     assert disk_log.read(empty) == disk_log.Log(term=1, index=1, first=1)
     assert disk_log.read(filled) == disk_log.Log(term=1, index=1)
-    assert membership.names(empty) == membership.names(filled) == ("a",)
+    assert tuple(membership.roles(empty)) == tuple(membership.roles(filled)) == ("a",)
 
 
 def test_newlog_refuses_a_database_that_would_abort_libdqlite(tmp_path: Path):

@@ -84,11 +84,8 @@ def test_node_without_peers_does_not_start_if_another_cluster_is_listed(members,
     assert "has the data of another cluster" in action.reason and "move its state directory" in action.remedy
 
 
-@pytest.mark.parametrize("remembered", [NAMES[:2], ()])
-def test_node_starts_if_a_member_that_it_does_not_remember_responds(remembered):
-    view = dataclasses.replace(stopped(remembered, "1"), peers=(silent("1"), member("2", name=NAMES[2])))
-
-    assert isinstance(decide(view), Start)
+def test_node_that_has_only_just_joined_starts_although_another_cluster_is_listed():
+    assert isinstance(decide(stopped((), "1")), Start)
 
 
 @pytest.mark.parametrize(("foreign", "reason"), [("1", "data of another cluster"), ("", "until controller 1 responds")])
@@ -98,27 +95,6 @@ def test_node_that_was_rolled_back_to_when_it_ran_alone_waits_although_a_member_
     action = decide(dataclasses.replace(stopped(NAMES[:1], foreign), peers=peers, unheard=frozenset("1")))
 
     assert isinstance(action, Wait) and reason in action.reason
-
-
-def test_node_that_remembers_nobody_still_waits_for_the_members_that_are_new_to_it():
-    view = dataclasses.replace(stopped((), ""), peers=(silent("1"), member("2", name=NAMES[2])), unheard=frozenset("1"))
-
-    assert "until controller 1 responds" in decide(view).reason
-
-
-@pytest.mark.parametrize(
-    "peer",
-    [
-        member("2", name=NAMES[0]),
-        member("2", name=NAMES[2], epoch=Epoch(0, E1.tag)),
-        member("2", name=NAMES[2], holds_data=False),
-    ],
-    ids=["a clone of this machine", "an earlier epoch", "no data"],
-)
-def test_peer_without_its_own_data_of_this_epoch_does_not_let_the_node_start(peer):
-    view = dataclasses.replace(stopped(NAMES[:2], "1"), peers=(silent("1"), peer))
-
-    assert decide(view) == cluster_identity.foreign_data_wait("1")
 
 
 def test_only_a_node_that_ran_alone_waits_for_the_members_that_are_new_to_it():
