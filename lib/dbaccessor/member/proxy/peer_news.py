@@ -110,9 +110,8 @@ class PeerNews:
 
         A mere poll is no claim, because the caller's list may have a typo.
         """
-        # The proxy removes the address if the caller's authority is retired. Without TLS, the caller may belong to the
-        # previous project on this machine.
-        if not (hello.dqlite_id and hello.address) or self._dialer.keyring is None:
+        # The proxy removes the address if the caller's authority is retired. Without TLS, it refuses other users.
+        if not (hello.dqlite_id and hello.address):
             return
         changes = hello.changes.members if hello.changes is not None else {}
         is_added = any(

@@ -73,6 +73,13 @@ CHANGES = (
         "::test_only_a_node_that_bootstrapped_and_is_still_alone_may_be_stray",
     ),
     Change(
+        "a member without a secret keeps serving after its cluster has returned",
+        "dbaccessor.member.proxy.peer_news:PeerNews._record_claim",
+        "lambda self, hello, identity: self._dialer.keyring and original(self, hello, identity)",
+        "tests/unit/dbaccessor/member/proxy/test_peer_news.py"
+        "::test_raft_call_from_another_cluster_is_a_claim_even_without_tls",
+    ),
+    Change(
         "a node that was stopped just after a join takes itself for the only member",
         "dbaccessor.state.store:Store.logged_roles",
         "lambda self: {}",

@@ -123,3 +123,13 @@ def test_a_newer_epoch_of_another_cluster_with_the_same_name_is_ignored(tmp_path
             news.record_answer(answer(Epoch(1, "x"), superseded=foreign))
 
     assert play(tmp_path, work).news.newer_epoch is None
+
+
+@pytest.mark.parametrize(("purpose", "claim"), [("raft", (ME.dqlite_id, "1")), ("identity", None)])
+def test_raft_call_from_another_cluster_is_a_claim_even_without_tls(tmp_path: Path, purpose: str, claim):
+    call = msgspec.structs.replace(hello(Epoch(1, "x")), purpose=purpose, target="controller-0-55", address="127.0.0.2")
+
+    made = play(tmp_path, lambda news: news.record_hello(call))
+
+    assert made.dialer.keyring is None
+    assert made.news.claim == claim
