@@ -21,7 +21,7 @@ from dbaccessor.client.local_reads.attachment import Attachment, warn_once
 from dbaccessor.client.local_reads.connection_pool import ConnectionPool
 from dbaccessor.client.local_reads.queries import Definitions, LocalQuery, OpenResults
 from dbaccessor.client.local_reads.replica_client import ReplicaClient
-from dbaccessor.client.local_reads.replica_connection import ReplicaConnection
+from dbaccessor.client.local_reads.replica_connection import OtherIncarnation, ReplicaConnection
 from dbaccessor.client.sync.client import Client
 from dbaccessor.dqlite.protocol.slow_log import Stopwatch
 from dbaccessor.sql.rows import Rows
@@ -43,6 +43,10 @@ _FILE_ERRORS: Final = (
 # A query that fails with one of these is not retried on the leader, where it would also exhaust memory or disk space.
 _RESOURCE_ERRORS: Final = (sqlite3.SQLITE_TOOBIG, sqlite3.SQLITE_FULL)
 _PRIMARY_CODE_MASK: Final = 0xFF  # An extended result code has its primary code in the lowest byte.
+# If the existence of a database is not confirmed in this time, the query goes to the leader.
+_EXISTENCE_SECONDS: Final = 3.0
+# A query may have to notice another incarnation, and then confirm it, before it can run.
+_MAX_ATTEMPTS: Final = 3
 
 _C = TypeVar("_C", bound=forks.Connection)
 
@@ -58,6 +62,8 @@ class LocalReader:
         self._pools: list[forks.Pool] = []
         self._pool = self.add_pool(ReplicaConnection)
         self._open_results = OpenResults()
+        # For each database, the replica and the incarnation for which its existence was last confirmed.
+        self._confirmed: dict[str, tuple[ReplicaClient, str]] = {}
         self._attachment = Attachment(state_dir, client, on_detach=self.close_idle)
 
     @property
@@ -92,9 +98,9 @@ class LocalReader:
     def read(self, database: str, query: LocalQuery, moment: float) -> Rows | None:
         """Return a result that includes every commit before `moment`, or None if the replica cannot answer the query.
 
-        Raises NotReady if the query times out or is cancelled, and Refused if a value is too big or the disk is full.
-        Any other error of the query yields None, so that the leader reports it. But a query with definitions cannot go
-        to the leader, so its errors are raised.
+        Raises NoDatabase, NotReady if the query times out or is cancelled, and Refused if a value is too big or the
+        disk is full. Any other error of the query yields None, so that the leader reports it. But a query with
+        definitions cannot go to the leader, so its errors are raised.
         """
         attachment = self._attachment
         replica_client = attachment.replica_client()
@@ -108,10 +114,7 @@ class LocalReader:
             return None
         stopwatch = Stopwatch(database, query.statement.sql)
         try:
-            pooled = self._pool.acquire(replica_client, database, query.definitions)
-            if pooled is None:
-                return None
-            rows = pooled.connection.run(query, release=functools.partial(self._pool.release, pooled))
+            rows = self._run(replica_client, database, query)
         except sqlite3.Error as error:
             interruptions.reraise_if_from_signal(error)
             _raise_if_final(error, database, query)
@@ -119,8 +122,40 @@ class LocalReader:
             return None
         finally:
             stopwatch.check()
-        self._open_results.add(rows)
+        if rows is not None:
+            self._open_results.add(rows)
         return rows
+
+    def _run(self, replica_client: ReplicaClient, database: str, query: LocalQuery) -> Rows | None:
+        """Run the query on content whose existence is confirmed, or return None. Raises NoDatabase, sqlite3.Error."""
+        for _ in range(_MAX_ATTEMPTS):
+            pooled = self._pool.acquire(replica_client, database, query.definitions)
+            if pooled is None:
+                return None
+            content = (replica_client, pooled.connection.incarnation)
+            if self._confirmed.get(database) == content:
+                try:
+                    return pooled.connection.run(query, release=functools.partial(self._pool.release, pooled))
+                except OtherIncarnation:
+                    continue
+            self._pool.release(pooled)
+            # An import may have finished just before the confirmation, so the replica must then catch up again.
+            if not (self._confirm_existence(database, query) and replica_client.is_fresh(freshness.now())):
+                return None
+            self._confirmed[database] = content
+        return None
+
+    def _confirm_existence(self, database: str, query: LocalQuery) -> bool:
+        """Make the check that precedes each connection to the leader. Return False if it times out. Raises NoDatabase.
+
+        The replica also has files for unfinished imports and deleted databases, so a file proves nothing.
+        """
+        deadline = time.monotonic() + min(query.timeout_seconds, _EXISTENCE_SECONDS)
+        try:
+            self.client.call(lambda: self.client.require_database(database, deadline))
+        except errors.LATER:
+            return False
+        return True
 
     def close_idle(self) -> None:
         """Close the SQLite connections that run no query."""

@@ -27,6 +27,8 @@ from dbaccessor.client.local_reads.queries import (
 )
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.dqlite.protocol import pipeline
+from dbaccessor.sql import internal_tables
+from dbaccessor.sql.internal_tables import FENCE
 from dbaccessor.sql.rows import Rows
 from dbaccessor.support import interruptions
 
@@ -37,22 +39,29 @@ FIND_CONVERTED_COLUMNS: Final = (
     " WHERE s.type = 'table' AND s.rootpage AND upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP')"
 )
 _FIND_VIEW: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'view' LIMIT 1"
+_FIND_FENCE: Final = f"SELECT sql FROM sqlite_schema WHERE type = 'table' AND name = '{FENCE}'"
 
 # This set keeps a connection alive while its result is streamed. A program may drop a result that is part of a
 # reference cycle. The garbage collector would then close the connection, although it has just returned to the pool.
 _streaming: set[ReplicaConnection] = set()
 
 
+class OtherIncarnation(sqlite3.NotSupportedError):
+    """The database has been deleted or replaced since the connection's previous query."""
+
+
 class ReplicaConnection:
     """A read-only SQLite connection to one database of the replica. It runs one query at a time.
 
-    The constructor raises sqlite3.Error.
+    `incarnation` identifies the content that the next query may read (`dbaccessor.client.aio.namespaces`). The
+    constructor raises sqlite3.Error.
     """
 
     is_between_statements = False  # It is always running a query while it is out of its pool.
 
     def __init__(self, path: Path, definitions: Definitions = ()) -> None:
         self.is_open = True
+        self.incarnation = ""
         self._guard = Guard()
         self._has_definitions = bool(definitions)
         self._schema_version: int | None = None
@@ -80,6 +89,7 @@ class ReplicaConnection:
         when the program has fetched, closed or dropped it. It also calls `release` after these errors:
 
         - sqlite3.Error if the query has failed, or if only the leader can answer it
+        - OtherIncarnation, after updating `incarnation`
         - NotReady if the query has timed out or was cancelled, and Refused if it has exceeded another limit
 
         Any other exception closes the connection instead.
@@ -87,6 +97,7 @@ class ReplicaConnection:
         guard = self._guard
         guard.deadline = time.monotonic() + query.timeout_seconds
         guard.is_cancelled = query.is_cancelled
+        incarnation = self.incarnation
         try:
             self._refresh_schema()
             first_part, columns = self._sqlite.start(query.statement, query.values)
@@ -94,6 +105,8 @@ class ReplicaConnection:
                 query.take_types(self._sqlite.declared_types())
             if guard.has_compiled:
                 self._inspect_schema()
+            if self.incarnation != incarnation:
+                raise OtherIncarnation("the database has been deleted or replaced")
             if self._has_converted_columns:
                 raise sqlite3.NotSupportedError("only the leader can return this query's result")
         except BaseException as error:
@@ -171,9 +184,15 @@ class ReplicaConnection:
             if version != self._schema_version:
                 self._has_converted_columns = bool(self._sqlite.query(FIND_CONVERTED_COLUMNS))
                 self._has_views = bool(self._sqlite.query(_FIND_VIEW))
+                self.incarnation = self._read_incarnation()  # It only changes together with the schema.
                 # This also discards the cached statements that open no table, which SQLite itself would keep.
                 self._sqlite.authorize()
             self._schema_version = version
             self._guard.has_compiled = False
         finally:
             self._guard.allows_all = False
+
+    def _read_incarnation(self) -> str:
+        has_fence = any(internal_tables.is_own(sql) for (sql,) in self._sqlite.query(_FIND_FENCE))
+        rows = self._sqlite.query(f"SELECT incarnation FROM {FENCE}") if has_fence else []
+        return str(rows[0][0]) if rows else ""

@@ -3,8 +3,21 @@
 from mutation.change import Change
 
 _UNIT = "tests/unit/dbaccessor/client/local_reads"
+_EXISTENCE = "tests/functional/dbaccessor/client/local_reads/test_existence.py::"
 
 CHANGES = (
+    Change(
+        "a local read sees an unfinished import",
+        "dbaccessor.client.local_reads.reader:LocalReader._confirm_existence",
+        "lambda *_: True",
+        _EXISTENCE + "test_no_api_reads_an_import_until_it_is_published",
+    ),
+    Change(
+        "a local read sees an unfinished import that has the name of a deleted database",
+        "dbaccessor.client.local_reads.replica_connection:ReplicaConnection._read_incarnation",
+        "lambda self: ''",
+        _EXISTENCE + "test_open_connection_reads_neither_a_deleted_database_nor_an_import_that_takes_its_name",
+    ),
     Change(
         "a local read runs without its proof",
         "dbaccessor.client.local_reads.replica_client:ReplicaClient.is_fresh",
