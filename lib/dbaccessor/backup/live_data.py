@@ -9,7 +9,7 @@ from pathlib import Path
 from dbaccessor.backup import archive, database_list, unused_space
 from dbaccessor.client.aio.namespaces import CONTROLLER, CREATING
 from dbaccessor.sql import internal_tables
-from dbaccessor.sql.internal_tables import WATCH_LOG
+from dbaccessor.sql.internal_tables import MARKS, WATCH_LOG
 
 
 def databases(files: Mapping[str, Path], listed: Collection[str]) -> dict[str, Path | None]:
@@ -54,14 +54,22 @@ def _has_tables(file: Path) -> bool:
 def erase_deleted(name: str, file: Path) -> None:
     """Remove what remains of deleted rows from a copy of a database. Raises sqlite3.Error, BadArchive or OSError."""
     if file.stat().st_size:
-        _empty_watch_log(file)
+        _empty_logs(file)
         unused_space.erase(name, file)
 
 
-def _empty_watch_log(file: Path) -> None:
-    """Delete the logged keys, which include those of deleted rows. Keep the newest position, so none is used twice."""
+def _empty_logs(file: Path) -> None:
+    """Empty the watch log and the commit marks, which store keys and returned integers, even of deleted rows.
+
+    Each keeps its newest number, so that none is used twice. No mark keeps its id, because a client that found its own
+    would take the blanked values for its statement's result.
+    """
     with closing(archive.connect(file)) as database:
-        if internal_tables.is_own(dict(database.execute(internal_tables.QUERY).fetchall()).get(WATCH_LOG)):
-            database.execute("PRAGMA synchronous = OFF")  # The file is temporary.
+        database.execute("PRAGMA synchronous = OFF")  # The file is temporary.
+        definitions = dict(database.execute(internal_tables.QUERY).fetchall())
+        if internal_tables.is_own(definitions.get(MARKS)):
+            database.execute(f"DELETE FROM {MARKS} WHERE mark_number < (SELECT max(mark_number) FROM {MARKS})")
+            database.execute(f"UPDATE {MARKS} SET mark_id = 0, changed = NULL, inserted = NULL")
+        if internal_tables.is_own(definitions.get(WATCH_LOG)):
             database.execute(f"DELETE FROM {WATCH_LOG} WHERE seq < (SELECT max(seq) FROM {WATCH_LOG})")
             database.execute(f"UPDATE {WATCH_LOG} SET key = NULL")

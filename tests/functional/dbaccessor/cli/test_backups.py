@@ -82,6 +82,20 @@ def test_backup_and_export_contain_no_deleted_rows(alone, directory, tmp_path):
         assert exported.execute("SELECT rowid, * FROM card").fetchall() == [(77, "live", bytes(7000))]
 
 
+def test_backup_and_export_contain_no_deleted_keys_or_returned_integers(alone, directory, tmp_path):
+    key, returned = 4917098760000, 4915112340000
+    with contextlib.closing(alone.connect(autocommit=True)) as db:
+        db.execute("CREATE TABLE phone (id INTEGER PRIMARY KEY, number INTEGER)")
+        db.execute("INSERT INTO phone VALUES (?, ?)", (key, returned))
+        assert db.execute("DELETE FROM phone RETURNING number").scalar() == returned
+
+    assert run("backup", directory, tmp_path / "all.tar") == 0
+    assert run("export", directory, tmp_path / "main.db") == 0
+
+    encodings = [form for number in (key, returned) for form in (str(number).encode(), number.to_bytes(6))]
+    assert [file.name for file in tmp_path.iterdir() if any(form in file.read_bytes() for form in encodings)] == []
+
+
 @pytest.fixture
 def old_backup(tmp_path):
     """A backup whose free pages contain a dropped table, as those of 0.10.0 do."""

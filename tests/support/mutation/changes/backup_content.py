@@ -14,9 +14,15 @@ CHANGES = (
     ),
     Change(
         "a backup keeps the keys of deleted rows in the watch log",
-        "dbaccessor.backup.live_data:_empty_watch_log",
+        "dbaccessor.backup.live_data:_empty_logs",
         "lambda *_: None",
         _COMMANDS + "test_backup_and_export_contain_no_deleted_rows",
+    ),
+    Change(
+        "a backup keeps deleted keys and returned integers in the commit marks",
+        "dbaccessor.backup.live_data:_empty_logs",
+        "lambda *_: None",
+        _COMMANDS + "test_backup_and_export_contain_no_deleted_keys_or_returned_integers",
     ),
     Change(
         "a backup keeps deleted rows at the end of a reused overflow page",
