@@ -111,7 +111,9 @@ class Dump:
         yield Step((f"PRAGMA user_version = {header[0]:d}", f"PRAGMA application_id = {header[1]:d}"))
 
     def _table_steps(self, table: _Entry) -> Iterator[Step]:
-        indexes = [entry for entry in self._entries if entry.kind == "index" and entry.table == table.name]
+        # SQLite matches an index to its table regardless of ASCII case.
+        name = table.name.encode().lower()
+        indexes = [entry for entry in self._entries if entry.kind == "index" and entry.table.encode().lower() == name]
         early = [index for index in indexes if self._index_bytes(index) > _MAX_LATE_INDEX_BYTES]
         yield Step((table.sql.replace("CREATE TABLE", "CREATE TABLE IF NOT EXISTS", 1),), table=table.name)
         yield from (Step((index.sql,), table=table.name) for index in early)

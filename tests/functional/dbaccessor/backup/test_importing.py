@@ -408,6 +408,14 @@ def test_a_value_that_would_change_is_refused(tmp_path, script):
         Dump(file)
 
 
+def test_index_that_spells_its_table_in_another_case_is_copied(tmp_path):
+    index = "CREATE UNIQUE INDEX i ON item (n)"
+    respell = "PRAGMA writable_schema = ON; UPDATE sqlite_schema SET tbl_name = 'ITEM' WHERE name = 'i'"
+
+    with contextlib.closing(Dump(write(tmp_path / "source", f"CREATE TABLE item (n); {index}; {respell}"))) as dump:
+        assert index in [sql for step in dump.steps() for sql in step.statements]
+
+
 def test_values_that_would_not_change_are_accepted(tmp_path):
     types = ("", "TEXT", "INT", "REAL", "BLOB", "DATETIME", "FLOATING POINT")
     template = "c{0} {1}, g{0} {1} AS (CAST(c0 AS TEXT)) STORED, h{0} {1} AS (c0) STORED"
