@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import functools
 import sqlite3
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+from dbaccessor import errors
 from dbaccessor.backup import archive, member_sqlite
 from dbaccessor.client.aio.namespaces import CONTROLLER
+from dbaccessor.client.local_reads.engine_sqlite import EngineSqlite
 from dbaccessor.dqlite import native, udf_loader
 from dbaccessor.sql import computed_indexes
+from dbaccessor.sql.computed_indexes import Index
 
 
 def for_import(path: Path) -> list[str]:
-    """Like `for_members`, but also for a file whose program may have replaced a built-in collation."""
+    """Rebuild the indexes with the engine's SQLite. Return a description of each failure.
+
+    That includes the indexes with a built-in collation, which the file's program may have replaced.
+    """
     with member_sqlite.connect(path) as database:
         for collation in ("NOCASE", "RTRIM"):
             database.query(f"REINDEX {collation}")
@@ -23,29 +30,56 @@ def for_import(path: Path) -> list[str]:
 
 
 def for_members(name: str, path: Path) -> list[str]:
-    """Rebuild the indexes with the engine's SQLite. Return a description of each failure."""
+    """Rebuild the indexes with the engine's SQLite, and withdraw those that fail. Return a warning for each.
+
+    Raises Refused if queries would use an index that can be neither rebuilt nor dropped.
+    """
     with member_sqlite.connect(path) as database:
         if name == CONTROLLER:  # The first leader then needn't check the restored databases again.
             database.query(computed_indexes.record_version(native.load().sqlite_version))
-        return _rebuild(database.query)
+        return _rebuild(database.query, functools.partial(_withdraw, database, name))
 
 
 def for_python(path: Path) -> list[str]:
-    """Rebuild the indexes with Python's SQLite, which most likely reads an export. Return the same as `for_members`."""
+    """Rebuild the indexes with Python's SQLite, which most likely reads an export. Return the same as `for_import`."""
     with closing(archive.connect(path)) as database:
         udf_loader.define_all_on(database)
         return _rebuild(lambda sql: database.execute(sql).fetchall())
 
 
-def _rebuild(run: Callable[[str], Iterable[Any]]) -> list[str]:
+def _rebuild(
+    run: Callable[[str], Iterable[Any]], handle_failure: Callable[[Index, sqlite3.Error], str] = Index.describe_failure
+) -> list[str]:
     try:
-        indexes = run(computed_indexes.QUERY)
+        indexes = [Index(*row) for row in run(computed_indexes.QUERY)]
     except sqlite3.Error as error:
         return [f"the indexes cannot be listed ({error})"]
     failures = []
-    for table, index in indexes:
+    for index in indexes:
         try:
-            run(computed_indexes.rebuild(index))
+            run(index.rebuild)
         except sqlite3.Error as error:
-            failures.append(f"the index {index} on {table} cannot be rebuilt ({error})")
+            failures.append(handle_failure(index, error))
     return failures
+
+
+def _withdraw(database: EngineSqlite, name: str, index: Index, error: sqlite3.Error) -> str:
+    """Take an index whose rebuild has failed out of use, and return the warning. Raises Refused."""
+    failure = index.describe_failure(error)
+    try:
+        database.query(f"EXPLAIN {index.rebuild}")
+    except sqlite3.Error:  # Members lack its function or collation, so they can neither search it nor add to it.
+        return failure
+    if not computed_indexes.is_caused_by_rows(error.sqlite_errorcode):
+        raise errors.Refused(f"in {name}, {failure}: correct the cause, and try again") from error
+    if index.definition is None:
+        raise errors.Refused(
+            f"in {name}, {failure}, and its UNIQUE constraint cannot be dropped: use `dbaccessor export`, correct the"
+            " rows in that file, and import it"
+        ) from error
+    try:
+        for sql in index.withdrawal:
+            database.query(sql)
+    except sqlite3.Error as refusal:
+        raise errors.Refused(f"in {name}, {failure} or dropped ({refusal}): choose another backup") from refusal
+    return index.describe_withdrawal(error)

@@ -97,13 +97,10 @@ def restore(
         compacted = {name: sqlite_files.compact(name, path) for name, path in content.databases.items()}
         shown.set("rebuilding the indexes")
         for name, path in compacted.items():
-            stale = [
-                f"{name}: {failure}, so queries may miss rows: correct the cause, then run REINDEX"
-                for failure in reindexing.for_members(name, path)
-            ]
+            indexes = [f"{name}: {failure}" for failure in reindexing.for_members(name, path)]
             too_large = size_limits.database_warning(name, path.stat().st_size)
             imports = database_list.import_warnings(path) if name == CONTROLLER else ()
-            for warning in filter(None, (too_large, *sqlite_files.feature_warnings(name, path), *stale, *imports)):
+            for warning in filter(None, (too_large, *sqlite_files.feature_warnings(name, path), *indexes, *imports)):
                 warnings.append(warning)
                 progress(warning)
         shown.set("writing the data")

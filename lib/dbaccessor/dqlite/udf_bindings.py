@@ -85,6 +85,10 @@ class Functions:
         self._return_blob = declare("result_blob", None, c_char_p, c_int, c_void_p)
         self._return_error = declare("result_error", None, c_char_p, c_int)
 
+    def names(self) -> frozenset[str]:
+        """Return the names of the defined functions, in lower case."""
+        return frozenset(name.lower() for name, _ in self._defined.copy())
+
     def attach(self, db: int) -> int:
         """Define the functions on the new connection at the address `db`. Return SQLite's result code."""
         for (name, count), (flags, *callbacks) in self._defined.copy().items():

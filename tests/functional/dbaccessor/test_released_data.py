@@ -362,8 +362,9 @@ async def replace_and_watch():
 
 def wait_for_index_check():
     major, minor, patch = map(int, rows("controller", "SELECT sqlite_version()")[0][0].split("."))
+    expected = sys.version_info.minor * 10_000_000 + major * 1_000_000 + minor * 1000 + patch
     deadline = time.monotonic() + 30
-    while (recorded := rows("controller", "PRAGMA user_version")) != [(major * 1_000_000 + minor * 1000 + patch,)]:
+    while (recorded := rows("controller", "PRAGMA user_version")) != [(expected,)]:
         assert time.monotonic() < deadline, recorded
         time.sleep(0.1)
 

@@ -51,8 +51,22 @@ def changed(self, table, late_indexes=0):
     Change(
         "an import keeps the index entries that another SQLite computed",
         "dbaccessor.backup.reindexing:_rebuild",
-        "lambda run: []",
+        "lambda *_: []",
         "tests/unit/dbaccessor/backup/test_reindexing.py"
         "::test_import_and_restore_rebuild_an_index_that_another_sqlite_computed",
+    ),
+    Change(
+        "a restore keeps an index that it cannot rebuild",
+        "dbaccessor.backup.reindexing:_withdraw",
+        "lambda database, name, index, error: index.describe_withdrawal(error)",
+        "tests/unit/dbaccessor/backup/test_reindexing.py"
+        "::test_restore_withdraws_a_unique_index_with_duplicates_until_it_is_repaired",
+    ),
+    Change(
+        "a leader keeps the index entries that another Python computed",
+        "dbaccessor.dqlite.udf_bindings:Functions.names",
+        "lambda self: frozenset()",
+        "tests/functional/dbaccessor/member/test_index_check.py"
+        "::test_change_of_python_only_rebuilds_the_indexes_that_call_it",
     ),
 )

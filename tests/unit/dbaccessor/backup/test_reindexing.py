@@ -1,6 +1,7 @@
 """An import, a restore and an export rebuild the indexes whose entries another SQLite has computed."""
 
 import contextlib
+import re
 import sqlite3
 
 import pytest
@@ -12,6 +13,7 @@ from dbaccessor.epoch import Epoch
 from message_facts import has_facts, with_facts
 from samples import awkward_content, foreign_indexes
 
+UNIQUE = "CREATE UNIQUE INDEX i ON t (round(a))"
 MANIFEST = archive.Manifest(
     made="", version="0", dqlite_version="", controller_id="0", cluster_uuid="c", epoch=Epoch(0, "")
 )
@@ -46,12 +48,55 @@ def test_import_sorts_an_index_again_whose_program_replaced_a_collation(tmp_path
         assert database.query("SELECT a FROM t ORDER BY a") == [("a",), ("b",), ("c",)]
 
 
-def test_rows_that_are_no_longer_unique_are_refused_by_an_import_and_reported_by_a_restore(tmp_path):
-    source = foreign_indexes.write(tmp_path / "source", "CREATE TABLE t (a); CREATE UNIQUE INDEX i ON t (round(a))")
+def test_rows_that_are_no_longer_unique_are_refused_by_an_import(tmp_path):
+    source = foreign_indexes.write(tmp_path / "source", f"CREATE TABLE t (a); {UNIQUE}")
 
     with pytest.raises(errors.Refused, match=with_facts("index i on t", "UNIQUE")):
         imported(source, tmp_path)
-    assert has_facts(*reindexing.for_members("main", source), "index i on t", "UNIQUE")
+
+
+def test_restore_withdraws_a_unique_index_with_duplicates_until_it_is_repaired(tmp_path):
+    source = foreign_indexes.write(tmp_path / "source", f"CREATE TABLE t (a); {UNIQUE}")
+
+    assert has_facts(*reindexing.for_members("main", source), "index i on t", "dropped", UNIQUE)
+
+    with member_sqlite.connect(source) as database:
+        assert database.query("SELECT count(*) FROM t WHERE round(a) = 1") == [(2,)]
+        for write in ("INSERT OR IGNORE INTO t VALUES (3)", "UPDATE t SET a = 3"):
+            with pytest.raises(sqlite3.Error, match=with_facts("index i on t", UNIQUE)) as refusal:
+                database.query(write)
+        drops = [f"DROP TRIGGER {trigger}" for trigger in re.findall(r'"\w+"', str(refusal.value))]
+        for sql in (*drops, "UPDATE t SET a = 2 WHERE a = 1.2", UNIQUE, "INSERT INTO t VALUES (4)"):
+            database.query(sql)
+    assert integrity(source) == "ok"
+
+
+def test_restore_drops_an_index_whose_expression_fails_and_still_accepts_writes(tmp_path):
+    definition = "CREATE INDEX i ON t (json(iif(round(a) = 1, '{', a)))"
+    source = foreign_indexes.write(tmp_path / "source", f"CREATE TABLE t (a); {definition}")
+
+    assert has_facts(*reindexing.for_members("main", source), "malformed JSON", "dropped", definition)
+
+    with member_sqlite.connect(source) as database:
+        database.query("INSERT INTO t VALUES (1)")
+    assert integrity(source) == "ok"
+
+
+def test_restore_refuses_duplicates_under_a_constraint_that_cannot_be_dropped(tmp_path):
+    source = foreign_indexes.write(tmp_path / "source", "CREATE TABLE t (a, b AS (round(a)) UNIQUE)")
+
+    with pytest.raises(errors.Refused, match=with_facts("main", "sqlite_autoindex_t_1", "export")):
+        reindexing.for_members("main", source)
+
+
+def test_restore_keeps_an_index_whose_function_members_lack(tmp_path):
+    with contextlib.closing(sqlite3.connect(tmp_path / "source")) as database:
+        database.create_function("own", 1, str, deterministic=True)
+        database.executescript("CREATE TABLE t (a); CREATE UNIQUE INDEX i ON t (own(a)); INSERT INTO t VALUES (1)")
+
+        assert has_facts(*reindexing.for_members("main", tmp_path / "source"), "index i on t", "own")
+
+        assert database.execute("SELECT name FROM sqlite_schema").fetchall() == [("t",), ("i",)]
 
 
 def test_no_content_stops_a_restore(tmp_path):
