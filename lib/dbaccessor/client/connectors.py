@@ -55,6 +55,10 @@ class UnsupportedLeader(errors.Refused):
     """The leader runs an old release or an unpatched libdqlite, so waiting does not help."""
 
 
+class MemberRemoved(errors.Refused):
+    """The leader rejects a program because the member whose certificate it uses was removed from the cluster."""
+
+
 class Connector:
     """Connects to the leader and other members. Subclasses decide which addresses to ask and which answers count."""
 
@@ -90,6 +94,11 @@ class Connector:
         """Return whether the members no longer list this address. Error messages mention such addresses last."""
         return False
 
+    def raise_if_final(self, error: Exception) -> None:
+        """Raise Refused if this failure to connect to the leader means that waiting does not help."""
+        if isinstance(error, Unsupported):
+            raise UnsupportedLeader(str(error)) from error
+
     async def _ask_own(self) -> str:
         """Return the leader's Raft name if the local member knows it, in which case no other is asked, or else ""."""
         return ""
@@ -97,16 +106,15 @@ class Connector:
     async def to_leader(self, *, deadline: float) -> Connection:
         """Return a new connection to the leader. Raises NotReady if none is reached by `deadline` (event loop time).
 
-        Raises UnsupportedLeader.
+        Raises UnsupportedLeader or MemberRemoved.
         """
         failed_name = reason = ""
         with self._searching():
             while name := await self._next_leader(deadline):
                 try:
                     return await self._dial_leader(name, self.to_member(name, deadline=deadline))
-                except Unsupported as error:
-                    raise UnsupportedLeader(str(error)) from error
                 except (OSError, errors.DbAccessorError) as error:
+                    self.raise_if_final(error)
                     # The deadline cuts the last attempt short, which must not hide this leader's earlier error.
                     if name != failed_name or retry.left(deadline):
                         failed_name, reason = name, str(error)

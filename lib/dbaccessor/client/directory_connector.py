@@ -9,10 +9,12 @@ from pathlib import Path
 
 from dbaccessor import errors
 from dbaccessor.client import retry
+from dbaccessor.client.connectors import MemberRemoved
 from dbaccessor.client.following_connector import FollowingConnector
 from dbaccessor.client.own_member import OwnMember
 from dbaccessor.epoch import Epoch
-from dbaccessor.network import processes
+from dbaccessor.network import handshake, processes
+from dbaccessor.network.dial import RefusedByPeer
 from dbaccessor.network.handshake import Answer, Program
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.problems.catalogue import Code
@@ -50,6 +52,18 @@ class DirectoryConnector(FollowingConnector):
         # Leave half of the time for the caller's own attempt.
         hint = await self._own_member.confirm(question, retry.left(deadline) / 2)
         return hint is not None and (hint.cluster_uuid, hint.epoch) == (self._uuid, self._epoch)
+
+    def raise_if_final(self, error: Exception) -> None:
+        super().raise_if_final(error)
+        own = self._identity
+        if own is None or own.state == "joining" or not isinstance(error, RefusedByPeer):
+            return  # A new member may be waiting to be added under a removed member's id.
+        if handshake.is_expelled(own.controller_id, error.answer):
+            raise MemberRemoved(
+                f"member {own.controller_id} was removed from the cluster, so programs can no longer connect through"
+                f" {self._store.state_dir}: run this program on another member's machine or as a remote client, or add"
+                " the member again with `dbaccessor add-member`"
+            ) from error
 
     async def _ask_own(self) -> str:
         hint = await self._own_member.leader()

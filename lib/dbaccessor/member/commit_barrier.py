@@ -20,7 +20,7 @@ from dbaccessor.dqlite.raft import log_comparison, membership
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy.cluster_identity import ClusterIdentity
-from dbaccessor.member.proxy import admission
+from dbaccessor.network import handshake
 from dbaccessor.network.dial import Caller, Dialer, RefusedByPeer
 from dbaccessor.state.identity import Identity
 
@@ -49,7 +49,7 @@ class CommitBarrier:
         except errors.NotReady as error:
             refusal = error.__cause__
             me = self.dialer.caller.controller_id
-            if not (isinstance(refusal, RefusedByPeer) and admission.is_expelled(me, refusal.answer)):
+            if not (isinstance(refusal, RefusedByPeer) and handshake.is_expelled(me, refusal.answer)):
                 raise
 
     async def log_problem(self, identity: Identity, commit_index: int = 0) -> str | None:

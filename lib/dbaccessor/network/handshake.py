@@ -33,9 +33,9 @@ from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.dqlite.raft.entries import Entry, LastEntry
 from dbaccessor.network.processes import Process
 from dbaccessor.network.tls.tls_contexts import Peer
-from dbaccessor.state.identity import Epoch
+from dbaccessor.state.identity import Epoch, controller_of
 from dbaccessor.status import DatabaseSize, Stall, Workers
-from dbaccessor.support import decoding
+from dbaccessor.support import decoding, previous_texts
 from dbaccessor.support.write_locks import Origin, WriteLock
 
 MAGIC = b"HAC1"
@@ -252,3 +252,9 @@ def check_peer(peer: Peer, controller_id: str) -> None:
 def newer_epoch(own: Epoch | None, other: Epoch | None) -> bool:
     """Return whether `other` has a higher number than `own`. Epochs with the same number are unordered."""
     return own is not None and other is not None and other.number > own.number
+
+
+def is_expelled(controller_id: str, answer: Answer) -> bool:
+    """Return whether `answer` is a leader's refusal of a controller that has left and is no longer a member."""
+    has_left = (answer.code or previous_texts.code_of(answer.reason)) == "lost"
+    return has_left and answer.leading and all(controller_of(m.name) != controller_id for m in answer.members)

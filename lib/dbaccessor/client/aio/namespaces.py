@@ -44,6 +44,8 @@ _LOOKUP_SQL: Final = (
 )
 # The value of `complete` in a new row. It proves that content with another incarnation belongs to a deleted database.
 CREATING: Final = "creating"
+# A lookup waits this long beyond its deadline for the query's own error, which explains why no leader was reached.
+_EXPLANATION_SECONDS: Final = 0.05
 
 _T = TypeVar("_T")
 
@@ -374,9 +376,8 @@ class Databases:
         After a leader change, hundreds of databases need new connections at the same time, so they share one query.
         """
         self._pending_lookups[name] = max(deadline, self._pending_lookups.get(name, deadline))
-        async with retry.in_time(
-            deadline, f"timed out waiting for a leader to confirm the existence of database {name!r}"
-        ):
+        problem = f"timed out waiting for a leader to confirm the existence of database {name!r}"
+        async with retry.in_time(deadline + _EXPLANATION_SECONDS, problem):
             return (await self._lookup_query.answer()).get(name)
 
     async def _run_lookups(self) -> dict[str, str]:

@@ -21,7 +21,7 @@ from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 from dbaccessor.client.aio.transaction import PULSE_SECONDS
-from dbaccessor.client.connectors import OutsideConnector, UnsupportedLeader
+from dbaccessor.client.connectors import MemberRemoved, OutsideConnector, UnsupportedLeader
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.client.sync import dialing, loop_thread, shield
 from dbaccessor.client.sync.connection import SyncConnection, run_blocking
@@ -30,7 +30,7 @@ from dbaccessor.client.sync.transaction import SyncTransaction
 from dbaccessor.client.sync.wait_queue import WaitQueue
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.wire import Member
-from dbaccessor.network.dial import DialError, RefusedByPeer, Unsupported
+from dbaccessor.network.dial import DialError, RefusedByPeer
 from dbaccessor.state.hint_socket import HasDatabase
 from dbaccessor.support import blocking
 
@@ -99,7 +99,7 @@ class Client:
             return
         try:
             await self.databases.require(database, deadline)
-        except UnsupportedLeader:
+        except (UnsupportedLeader, MemberRemoved):
             raise
         except errors.Refused as error:
             while await blocking.call(lambda: self._is_being_created(database)):
@@ -212,9 +212,8 @@ class Client:
         caller = dialer.caller
         try:
             stream = dialing.open_socket(dialer, caller, name, "client", is_extra)
-        except Unsupported as error:
-            raise errors.Refused(str(error)) from error
         except DialError as error:
+            self.connector.raise_if_final(error)
             if is_extra and isinstance(error, RefusedByPeer):
                 self._window.narrow()
                 raise write_window.ExtraConnectionRefused(str(error)) from error

@@ -100,12 +100,6 @@ def check_departed(hello: Hello, own: Answer, peer: Peer, departed: Collection[s
     return Refusal("lost", f"{previous_texts.RETIRED} {peer} was replaced")
 
 
-def is_expelled(controller_id: str, answer: Answer) -> bool:
-    """Return whether `answer` is a leader's refusal of a controller that has left and is no longer a member."""
-    has_left = (answer.code or previous_texts.code_of(answer.reason)) == "lost"
-    return has_left and answer.leading and all(controller_of(m.name) != controller_id for m in answer.members)
-
-
 def is_credible(hello: Hello, own: Answer, peer: Peer) -> bool:
     """Return whether the Hello can be trusted.
 

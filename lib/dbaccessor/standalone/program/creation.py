@@ -8,7 +8,7 @@ import logging
 from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
-from dbaccessor.client.connectors import OutsideConnector
+from dbaccessor.client.connectors import MemberRemoved, OutsideConnector
 from dbaccessor.dqlite import quorum
 from dbaccessor.dqlite.protocol.wire import Role
 
@@ -25,6 +25,8 @@ async def attempt(connector: OutsideConnector, databases: Databases, name: str, 
     deadline = min(deadline, asyncio.get_running_loop().time() + _CREATION_SECONDS)
     try:
         listed = await databases.names(deadline_seconds=min(retry.left(deadline), _LEADER_SECONDS))
+    except MemberRemoved:
+        raise
     except errors.Refused as error:
         raise errors.NotReady(f"the cluster is still starting: {error}") from error
     if name in listed:

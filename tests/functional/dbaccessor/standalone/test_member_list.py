@@ -1,10 +1,12 @@
 """`dbaccessor add-member`, `remove-member`, `replace-member` and `rebuild` on real members."""
 
+import asyncio
 import concurrent.futures
 import contextlib
 import re
 import shutil
 import threading
+import time
 
 import msgspec
 import pytest
@@ -97,6 +99,44 @@ def one(tmp_path, capsys):
     with Cluster(tmp_path, capsys, founders=1) as cluster:
         cluster.found()
         yield cluster
+
+
+def test_programs_on_a_removed_member_are_promptly_told_so(three):
+    directory = three.root / "2"
+    db, with_function = (dbaccessor.connect(directory, autocommit=True, wait_seconds=60) for _ in range(2))
+    with_function.create_function("same", 1, lambda value: value)
+    db.execute("INSERT INTO t VALUES (1)")
+
+    async def with_asyncio(method, sql):
+        async with await dbaccessor.connect_async(directory) as database:
+            await getattr(database, method)(sql, deadline_seconds=60)
+
+    def in_transaction():
+        with db.transaction():
+            db.execute("INSERT INTO t VALUES (2)")
+
+    def is_rejected():
+        with contextlib.suppress(dbapi.Error):
+            return not db.execute("INSERT INTO t VALUES (NULL)")
+        return True
+
+    three.run("remove-member", 0, 2)
+    three.wait_for_status(2, lambda status: "was removed" in status["reason"] and is_rejected())
+
+    began_at = time.monotonic()
+    for call in (
+        lambda: db.execute("SELECT n FROM t"),
+        lambda: db.execute("DELETE FROM t"),
+        lambda: with_function.execute("SELECT same(n) FROM t"),
+        in_transaction,
+        lambda: asyncio.run(with_asyncio("read", "SELECT n FROM t")),
+        lambda: asyncio.run(with_asyncio("execute", "DELETE FROM t")),
+        lambda: dbaccessor.connect(**three.arguments(2) | {"members": three.first}),
+    ):
+        with pytest.raises((dbapi.OperationalError, errors.Refused), match=f"{three.addresses[2]} was removed"):
+            call()
+    assert "was removed" in three.run("sql", 2, "SELECT n FROM t", status=1)
+    assert time.monotonic() - began_at < 30
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ import pytest
 
 from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.member.proxy import admission
+from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import Epoch
@@ -92,4 +93,4 @@ def test_node_without_a_log_admits_a_departed_peer_only_as_its_leader(peer: Peer
     ],
 )
 def test_code_of_a_refusal_decides_whether_a_member_is_expelled(code: str, reason: str, is_expelled: bool):
-    assert admission.is_expelled("2", Answer(accepted=False, reason=reason, code=code, leading=True)) == is_expelled
+    assert handshake.is_expelled("2", Answer(accepted=False, reason=reason, code=code, leading=True)) == is_expelled
