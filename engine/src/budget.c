@@ -4,8 +4,11 @@
  * whose statement runs on the thread. The databases' own pages belong to no client, and are never refused. The pages
  * that a transaction has changed have a limit of their own.
  *
- * SQLite survives the failure of any allocation, so a refusal is a safe way to end a statement anywhere. It also bounds
- * the stack: every recursion without a limit of its own, as through views or triggers, allocates on its way down. */
+ * SQLite survives the failure of any allocation, so a refusal is a safe way to end a statement anywhere.
+ *
+ * The stack is limited on every thread, even without a client, so that the limit also covers local reads and imports.
+ * Most recursions allocate on their way down, and a patch makes the others call `budget_lacks_stack`. Those that cannot
+ * fail, such as deleting a tree, have the rest of the thread's stack. */
 
 #include "budget.h"
 
@@ -13,6 +16,8 @@
 #include <pthread.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 /* A client below SMALL_BYTES may also use the reserve, so that ordinary statements go on beside one that takes all. */
@@ -46,9 +51,15 @@ static _Thread_local struct {
 	struct account *account;
 	sqlite3 *db;
 	const _Atomic bool *is_aborted;
-	uintptr_t stack_top;
-	bool went_deep;
 } current;
+
+static _Thread_local struct {
+	uintptr_t top; /* It is 0 until `find_stack` has run. */
+	size_t bytes;
+	size_t limit_bytes;
+	bool went_deep;
+	bool was_refused;
+} stack;
 
 void budget_set_limits(int64_t memory_bytes, int64_t transaction_bytes)
 {
@@ -173,17 +184,62 @@ bool budget_charge(struct account *account, int64_t bytes)
 	return take(account, bytes, account->written_bytes);
 }
 
+__attribute__((noinline)) static void find_stack(void)
+{
+	pthread_attr_t attributes;
+	void *bottom;
+	struct rlimit limit;
+
+	/* Without /proc, glibc cannot find the main thread's stack. */
+	stack.top = (uintptr_t)__builtin_frame_address(0);
+	if (pthread_getattr_np(pthread_self(), &attributes) == 0) {
+		pthread_attr_getstack(&attributes, &bottom, &stack.bytes);
+		pthread_attr_destroy(&attributes);
+		stack.top = (uintptr_t)bottom + stack.bytes;
+	}
+	/* For the main thread, musl reports only the part that has been used. */
+	if (syscall(SYS_gettid) == getpid() && getrlimit(RLIMIT_STACK, &limit) == 0) {
+		stack.bytes = limit.rlim_cur < 4 * MAX_STACK_BYTES ? limit.rlim_cur : 4 * MAX_STACK_BYTES;
+	}
+	stack.limit_bytes = stack.bytes / 2 < MAX_STACK_BYTES ? stack.bytes / 2 : MAX_STACK_BYTES;
+}
+
+int budget_lacks_stack(sqlite3_int64 more_bytes)
+{
+	if (stack.top == 0) {
+		find_stack();
+	}
+	size_t used_bytes = stack.top - (uintptr_t)__builtin_frame_address(0);
+	if (used_bytes >= stack.bytes) {
+		return false; /* This is a coroutine with a stack of its own, whose size is unknown. */
+	}
+	stack.went_deep |= used_bytes > KEPT_STACK_BYTES;
+	if (used_bytes + (uint64_t)more_bytes <= stack.limit_bytes) {
+		return false;
+	}
+	stack.was_refused = true;
+	if (current.account != NULL) {
+		refuse(current.account, REFUSED_FOR_STACK);
+	}
+	return true;
+}
+
+bool budget_take_stack_refusal(void)
+{
+	bool was_refused = stack.was_refused;
+	stack.was_refused = false;
+	return was_refused;
+}
+
 /* Charge an allocation to the statement that runs on this thread, if there is one. */
 static bool admit(int64_t bytes)
 {
 	struct account *account = current.account;
+	if (budget_lacks_stack(0)) {
+		return false;
+	}
 	if (account == NULL) {
 		return true;
-	}
-	uintptr_t stack_bytes = current.stack_top - (uintptr_t)__builtin_frame_address(0);
-	current.went_deep |= stack_bytes > KEPT_STACK_BYTES;
-	if (stack_bytes > MAX_STACK_BYTES) {
-		return refuse(account, REFUSED_FOR_STACK);
 	}
 	/* SQLite rarely calls the progress handler while it compiles. */
 	if (current.is_aborted != NULL && *current.is_aborted) {
@@ -283,17 +339,12 @@ __attribute__((constructor)) static void configure_sqlite(void)
 
 static void trim_stack(void)
 {
-	pthread_attr_t attributes;
-	void *bottom;
-	size_t bytes;
-
-	if (pthread_getattr_np(pthread_self(), &attributes) != 0) {
-		return;
+	uintptr_t page_mask = -(uintptr_t)sysconf(_SC_PAGESIZE);
+	uintptr_t bottom = (stack.top - stack.bytes + ~page_mask) & page_mask;
+	uintptr_t end = ((uintptr_t)__builtin_frame_address(0) - KEPT_STACK_BYTES) & page_mask;
+	if (end > bottom) {
+		madvise((void *)bottom, end - bottom, MADV_DONTNEED);
 	}
-	pthread_attr_getstack(&attributes, &bottom, &bytes);
-	pthread_attr_destroy(&attributes);
-	uintptr_t end = (current.stack_top - KEPT_STACK_BYTES) & -(uintptr_t)sysconf(_SC_PAGESIZE);
-	madvise(bottom, end - (uintptr_t)bottom, MADV_DONTNEED);
 }
 
 void budget_enter(struct account *account, sqlite3 *db, const _Atomic bool *is_aborted)
@@ -302,8 +353,7 @@ void budget_enter(struct account *account, sqlite3 *db, const _Atomic bool *is_a
 	current.account = account;
 	current.db = db;
 	current.is_aborted = is_aborted;
-	current.stack_top = (uintptr_t)__builtin_frame_address(0) + 4096; /* The caller's other callees begin higher. */
-	current.went_deep = false;
+	stack.went_deep = false;
 }
 
 void budget_suspend(void)
@@ -315,7 +365,7 @@ void budget_leave(struct account *account)
 {
 	current.account = NULL;
 	take(account, 0, current_written_bytes());
-	if (current.went_deep) {
+	if (stack.went_deep) {
 		trim_stack();
 	}
 }

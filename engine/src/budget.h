@@ -5,7 +5,11 @@
 #include <stddef.h>
 #include <stdint.h>
 
+/* A thread with a small stack may use half of it. */
 #define MAX_STACK_BYTES (2 << 20)
+#define STACK_REMEDY                                                                                                 \
+	"nest its views, common table expressions, subqueries, generated columns or triggers less deeply, or split " \
+	"a long VALUES clause"
 
 /* Why the statement of an account has to fail. */
 enum refusal {
@@ -53,6 +57,11 @@ void budget_enter(struct account *account, sqlite3 *db, const _Atomic bool *is_a
 /* Charge and refuse nothing more, until budget_leave. */
 void budget_suspend(void);
 void budget_leave(struct account *account);
+
+/* Return whether this thread must not use so many more bytes of its stack. Its statement then has to fail. */
+int budget_lacks_stack(sqlite3_int64 more_bytes);
+/* Return whether `budget_lacks_stack` has been true on this thread since the previous call. */
+bool budget_take_stack_refusal(void);
 
 /* Return whether the clients hold so much that an idle connection should empty its page cache. */
 bool budget_is_tight(void);

@@ -211,8 +211,7 @@ static void explain_refusal(struct client *client, int *code, const char **messa
 		return;
 	case REFUSED_FOR_STACK:
 		snprintf(client->message, sizeof client->message,
-			 "the statement needs more than the limit of %d MiB of stack: nest its views, common table"
-			 " expressions, subqueries or triggers less deeply",
+			 "the statement needs more than the limit of %d MiB of stack: " STACK_REMEDY,
 			 MAX_STACK_BYTES >> 20);
 		break;
 	case REFUSED_FOR_OWN_MEMORY:

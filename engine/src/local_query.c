@@ -9,6 +9,7 @@
 
 #include <time.h>
 
+#include "budget.h"
 #include "msgpack.h"
 
 #define CACHED_STATEMENTS 128
@@ -19,6 +20,8 @@
 /* One instruction can take milliseconds. So the clock is read after this many, and Python is asked at this interval. */
 #define CLOCK_STEPS 64
 #define PROGRESS_NANOSECONDS 10000000
+/* Ours. As after any SQLITE_ERROR, Python sends the statement to the leader, whose thread may have more stack. */
+#define LACKS_STACK (SQLITE_ERROR | 100 << 8)
 
 enum topic { PROGRESS, AUTHORIZE, COMPARE, CALL, STEP, INVERSE, VALUE, FINALIZE };
 enum kind { FUNCTION, DETERMINISTIC_FUNCTION, AGGREGATE, WINDOW_FUNCTION, COLLATION };
@@ -50,6 +53,7 @@ struct connection {
 	int steps_left;
 	int64_t progress_due_at;
 	bool is_running;
+	bool lacks_stack;
 	bool may_ask; /* True while a query runs, until Python fails to answer. */
 };
 
@@ -81,9 +85,11 @@ static struct mp_value ask(struct connection *c)
 {
 	struct handle *h = c->handle;
 	h->answer = NULL;
-	if (c->may_ask && !c->question.lacks_memory) {
+	c->lacks_stack |= budget_take_stack_refusal();
+	if (c->may_ask && !c->question.lacks_memory && !c->lacks_stack) {
 		h->output = c->question.data;
 		h->ask(c->question.size);
+		budget_take_stack_refusal(); /* Python may have run other connections on this thread. */
 	}
 	c->may_ask = h->answer != NULL;
 	return c->may_ask ? mp_take_value(&h->answer) : (struct mp_value){ 0 };
@@ -344,9 +350,10 @@ int dbaccessor_query_open(struct handle *h, const char *uri, int busy_ms, int pr
 	h->connection = c;
 	c->handle = h;
 	int flags = SQLITE_OPEN_READWRITE | SQLITE_OPEN_URI | SQLITE_OPEN_NOMUTEX | SQLITE_OPEN_EXRESCODE;
+	budget_take_stack_refusal();
 	int code = sqlite3_open_v2(uri, &c->db, flags, NULL);
 	if (code != SQLITE_OK) {
-		return code;
+		return budget_take_stack_refusal() ? LACKS_STACK : code;
 	}
 	sqlite3_busy_timeout(c->db, busy_ms);
 	sqlite3_limit(c->db, SQLITE_LIMIT_ATTACHED, 0);
@@ -422,8 +429,12 @@ int dbaccessor_query_run(struct handle *h, const unsigned char *request, int max
 	restart_progress(c);
 	c->is_running = true;
 	c->may_ask = true;
+	c->lacks_stack = false;
+	budget_take_stack_refusal();
 	int code = request != NULL ? start(c, request, max_rows) : fetch(c, c->unfinished, max_rows);
-	if (c->rows.lacks_memory || c->question.lacks_memory) {
+	if (c->lacks_stack || budget_take_stack_refusal()) {
+		code = LACKS_STACK; /* SQLite may report another error, or none. */
+	} else if (c->rows.lacks_memory || c->question.lacks_memory) {
 		code = SQLITE_NOMEM;
 	} else if (!c->may_ask) {
 		code = SQLITE_ABORT; /* A collation cannot tell SQLite that it has failed. */
@@ -471,5 +482,8 @@ void dbaccessor_query_end(struct handle *h)
 const char *dbaccessor_query_message(struct handle *h, int code)
 {
 	struct connection *c = idle(h);
+	if (code == LACKS_STACK) {
+		return "the statement needs more stack than its thread may use: " STACK_REMEDY;
+	}
 	return c != NULL && sqlite3_extended_errcode(c->db) == code ? sqlite3_errmsg(c->db) : sqlite3_errstr(code);
 }

@@ -78,3 +78,13 @@ def test_a_state_directory_and_a_backup_move_to_the_other_build(engines, builds,
     assert add_rows(second, tmp_path / "data") == [2, 2, 2]
     command(engines[first], "restore", tmp_path / "new", tmp_path / f"{second.version}.tar", "--member", ADDRESS)
     assert add_rows(first, tmp_path / "new") == [3, 3, 3]
+
+
+@pytest.mark.parametrize("name", ["test_sqlite_patches.py", "test_deep_statements.py"])
+def test_the_patches_also_work_on_the_fallback(engines, name):
+    environment = os.environ | {library_file.LIBRARY_VARIABLE: engines[sources.FALLBACK_SQLITE]}
+    tests = Path(__file__).parents[1] / "functional/dbaccessor/dqlite" / name
+
+    done = subprocess.run([sys.executable, "-m", "pytest", "-q", "-m", "not long", tests], env=environment, check=False)
+
+    assert done.returncode == 0

@@ -23,6 +23,8 @@ TESTS = {
     "empty_writes": "tests/functional/dbaccessor/client/test_empty_writes.py",
     "held_responses": "tests/functional/dbaccessor/dqlite/test_held_responses.py",
     "large_entries": "tests/functional/dbaccessor/dqlite/test_large_entries.py",
+    "deep_statements": "tests/functional/dbaccessor/dqlite/test_deep_statements.py",
+    "sqlite_patches": "tests/functional/dbaccessor/dqlite/test_sqlite_patches.py",
     "confinement": "tests/functional/dbaccessor/member/test_applications.py",
     "confined_clients": "tests/functional/dbaccessor/member/test_application_clients.py",
 }
