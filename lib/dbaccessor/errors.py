@@ -5,13 +5,21 @@ The name of an error tells the caller what to do.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
+
+
+class ConnectionLoss(NamedTuple):
+    """When a connection that was lost during a statement last answered, and when it ended, in `time.monotonic`."""
+
+    answered_at: float
+    lost_at: float
 
 
 class DbAccessorError(Exception):
     """Base class of all errors here. `code` is the error code of libdqlite or SQLite, 0 for none."""
 
     is_annotated = False  # See `dbaccessor.client.stalls`.
+    connection_loss: ConnectionLoss | None = None
 
     def __init__(self, message: str, *, code: int = 0) -> None:
         super().__init__(message)
@@ -93,7 +101,7 @@ TOO_LARGE: Final = CONSTRAINT | 2 << 8  # SQLITE_CONSTRAINT_COMMITHOOK, see `dql
 NO_TEMPORARY_FOLDER: Final = IOERR | 25 << 8  # SQLITE_IOERR_GETTEMPPATH
 RUNAWAY: Final = IOERR | 100 << 8  # Ours: TOO_LARGE before the COMMIT. It comes from the node's guards.
 READER_ENDED: Final = IOERR | 101 << 8  # Ours, see `dqlite.workarounds.wal_watch`.
-NOT_RESENT: Final = IOERR | 110 << 8  # Ours: a slow statement has lost its leader. No retry loop may repeat it.
+NOT_RESENT: Final = IOERR | 110 << 8  # Ours: the statement may bring down leaders. No retry loop may repeat it.
 NOT_LEADER: Final = IOERR | 40 << 8
 LEADERSHIP_LOST: Final = IOERR | 41 << 8
 

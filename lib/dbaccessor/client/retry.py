@@ -3,12 +3,15 @@
 NotReady and NotLeader guarantee that nothing was done. Typical reasons are a busy database, a checkpoint, a missing
 leader, a database that the node closed, or a connection that ended before COMMIT was sent. After Indefinite, the
 operation may have happened. After Refused, a retry would not help.
+
+A call that loses one leader after another may be what crashes them, so `Losses` ends its retries before the deadline.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from typing import TypeVar, TypeVarTuple
@@ -21,6 +24,8 @@ _Arguments = TypeVarTuple("_Arguments")
 # Pauses between two attempts. They are long enough to add little load to an election, but shorter than a failover.
 FIRST_PAUSE_SECONDS = 0.005
 MAX_PAUSE_SECONDS = 0.05
+# Two failovers in succession can happen to any call.
+MAX_LOST_LEADERS = 3
 
 
 def left(deadline: float) -> float:
@@ -46,10 +51,44 @@ def pauses() -> Iterator[float]:
         pause = min(2 * pause, MAX_PAUSE_SECONDS)
 
 
+class Losses:
+    """Counts the leaders that were lost while they ran the statements of one call."""
+
+    def __init__(self, limit: float = MAX_LOST_LEADERS) -> None:
+        self._limit = limit
+        self._count = 0
+        self._lost_at = -math.inf
+
+    def note(self, error: errors.DbAccessorError, *, is_last_attempt: bool) -> None:
+        """Record an attempt's error. If the call ends after repeated losses, raise one that explains this."""
+        loss = _connection_loss(error)
+        # A pool can have many connections to one dead leader. Only a later answer shows that there was another.
+        if loss is None or loss.answered_at < self._lost_at:
+            return
+        self._count += 1
+        self._lost_at = loss.lost_at
+        if self._count >= self._limit or (is_last_attempt and self._count > 1):
+            error_class = errors.Indefinite if isinstance(error, errors.Indefinite) else errors.NotReady
+            raise error_class(
+                f"{error}; the leader was lost {self._count} times during this statement, which may be the cause, so it"
+                " was not resent to the next leader: check the members' logs before retrying",
+                code=errors.NOT_RESENT,
+            ) from error
+
+
+def _connection_loss(error: BaseException | None) -> errors.ConnectionLoss | None:
+    while isinstance(error, errors.DbAccessorError):
+        if error.connection_loss is not None:
+            return error.connection_loss
+        error = error.__cause__
+    return None
+
+
 class Retries:
     """The retry loop for one call, with its deadline and backoff. A blocking driver overrides `has_time` and `pause`.
 
-    `retry_on` lists the errors that are retried. No further attempt starts once `given_up()` is true.
+    `retry_on` lists the errors that are retried. No further attempt starts once `given_up()` is true. The loops of
+    one call share their `losses`.
     """
 
     def __init__(
@@ -59,6 +98,7 @@ class Retries:
         retry_on: tuple[type[errors.DbAccessorError], ...] = (errors.NotReady, errors.NotLeader),
     ) -> None:
         self.deadline = deadline
+        self.losses = Losses()
         self._given_up = given_up
         self._after = retry_on
         self._pauses: Iterator[float] | None = None  # None until an attempt has failed.
@@ -77,6 +117,7 @@ class Retries:
                 seconds = next(self._pauses)
                 if error.code == errors.NOT_RESENT or self._given_up() or not self.has_time(error, seconds):
                     self._is_exhausted = True
+                self.losses.note(error, is_last_attempt=self._is_exhausted)
                 if self._is_exhausted:
                     raise
             await self.pause(seconds)

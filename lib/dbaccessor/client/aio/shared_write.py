@@ -37,16 +37,16 @@ class SharedWrite(contextlib.ExitStack):
         self._order = order
         self._turn = turn
         self._request = request
-        self._work = ReplayableTransaction(route, replays=False)
+        work = ReplayableTransaction(route, replays=False)
+        self._work = work
+        self._retries = retry.Retries(route.deadline, lambda: route.pool.closed or work.retries_exhausted)
 
     async def commit(self) -> Result | None:
         """Commit the write and return its result.
 
         None means that nothing was done. The earlier calls have then finished, and this one must use a transaction.
         """
-        route = self._route
-        retries = retry.Retries(route.deadline, lambda: route.pool.closed or self._work.retries_exhausted)
-        return await retries.run(self._attempt)
+        return await self._retries.run(self._attempt)
 
     async def _attempt(self) -> Result | None:
         if self._turn.after is not None:
@@ -56,6 +56,7 @@ class SharedWrite(contextlib.ExitStack):
             except (errors.NotReady, errors.NotLeader) as error:
                 if error.code == errors.NOT_RESENT:
                     raise
+                self._retries.losses.note(error, is_last_attempt=False)
         await self._order.fall_back(self._turn, self._route.deadline)
         try:
             return await self._send()

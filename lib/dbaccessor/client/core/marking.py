@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import math
 from typing import Any, Final
 
 from dbaccessor import errors
+from dbaccessor.client import retry
 from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
@@ -113,6 +115,7 @@ async def resolve(
     `caller_identity` comes from the connection on which the transaction ran.
     """
     retries = route.retries()
+    retries.losses = retry.Losses(limit=math.inf)  # The caller's statement is not sent here.
     try:
         counts = await retries.run(_resolve_once, route, mark, caller_identity, retries.deadline)
     except errors.DbAccessorError as error:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 
 from dbaccessor import errors
+from dbaccessor.client import retry
 from dbaccessor.client.core import sharing
 from dbaccessor.client.core.journal import Outcome
 from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
@@ -38,10 +39,11 @@ class Writer:
         self._wait_seconds = route.limits.wait_seconds
         self._lock_seconds = self._wait_seconds if lock_seconds is None else lock_seconds
         self._lock_queue = route.client.lock_queues[route.database]
+        self._losses = retry.Losses()
 
     async def begin_with(self, replayable: _Replayable, call: Call) -> Outcome:
         """Begin the transaction with this statement, and return the statement's confirmed outcome."""
-        retries = _LockRetries(replayable, self._wait_seconds, self._lock_seconds)
+        retries = self._retries(replayable)
         return await retries.run(self._run_under_lock, replayable, retries, call)
 
     async def autocommit(self, call: Call) -> Outcome:
@@ -50,13 +52,18 @@ class Writer:
         replayable = ReplayableTransaction(self._route, replays=False, foreign_keys=self._foreign_keys)
         if call.statement.counts_rows and (result := await self._commit_in_turn(replayable, call)):
             return result
-        retries = _LockRetries(replayable, self._wait_seconds, self._lock_seconds)
+        retries = self._retries(replayable)
         return await retries.run(self._commit_in_steps, replayable, retries, call)
+
+    def _retries(self, replayable: _Replayable) -> _LockRetries:
+        retries = _LockRetries(replayable, self._wait_seconds, self._lock_seconds)
+        retries.losses = self._losses
+        return retries
 
     async def _commit_in_turn(self, replayable: _Replayable, call: Call) -> Result | None:
         """Commit once few other threads have a write in flight, because each such write needs a connection."""
         queue = self._route.client.autocommit_queues[self._route.database]
-        retries = _LockRetries(replayable, self._wait_seconds, self._lock_seconds)
+        retries = self._retries(replayable)
         place = Place()
 
         async def attempt() -> Result | None:

@@ -7,6 +7,7 @@ Indefinite if it could.
 
 from __future__ import annotations
 
+import time
 from typing import NamedTuple, TypeVar
 
 from dbaccessor import errors
@@ -38,6 +39,7 @@ class WireConnection:
 
     def __init__(self) -> None:
         self.usable = True  # Once it is False, it stays False.
+        self.answered_at = 0.0  # The `time.monotonic` time at which a request was last answered in full.
         self.has_timed_out = False  # Whether the connection was closed because a request timed out.
         self.querying = False  # Whether the node may still have to send parts of a response.
         self.awaits_joined_writes = False  # Whether the pending response is for many statements (`series.Joined`).
@@ -180,7 +182,9 @@ class _Conversation(NamedTuple):
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         connection = self.connection
         is_complete = error is None or (isinstance(error, errors.DbAccessorError) and not connection.querying)
-        if not is_complete:
+        if is_complete:
+            connection.answered_at = time.monotonic()
+        else:
             connection.close()
         if self.is_statement:
             connection.slow_log.end_statement()
@@ -202,4 +206,7 @@ class _Conversation(NamedTuple):
                 " the cause, so it was not resent to the next leader: check it before retrying",
                 code=errors.NOT_RESENT,
             )
-        return error_class(self.connection.explain(error))
+        translated = error_class(self.connection.explain(error))
+        if self.is_statement and not self.connection.has_timed_out:
+            translated.connection_loss = errors.ConnectionLoss(self.connection.answered_at, time.monotonic())
+        return translated

@@ -7,6 +7,7 @@ import pytest
 
 import dbaccessor
 from dbaccessor import dbapi, errors
+from dbaccessor.client import retry
 from dbaccessor.client.core import journal, marking, replay
 from dbaccessor.client.sync.connection import run_blocking
 from dbaccessor.dqlite.protocol import wire_connection
@@ -214,6 +215,73 @@ def test_a_statement_is_not_sent_to_one_leader_after_another(db, lose):
         db.execute(ADD)
 
     assert len(lost) == replay.MAX_LOSSES
+
+
+ASYNC_CALLS = {
+    "read": lambda database: database.read(COUNT),
+    "stream": lambda database: anext(database.stream(COUNT)),
+    "run": lambda database: database.run(lambda tx: tx.execute(ADD)),
+    "executemany": lambda database: database.executemany(ADD, [()]),
+}
+
+
+def call_async(empty, call):
+    async def story():
+        async with await dbaccessor.connect_async(**empty) as database:
+            await call(database)
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("before", ["", "BEGIN"])
+@pytest.mark.parametrize("sql", [COUNT, ADD])
+def test_a_statement_under_which_leaders_keep_dying_is_not_resent(other, lose, before, sql):
+    other.executescript(before)
+    lost = lose(sql.encode(), arrives=False, times=100)
+
+    with pytest.raises(dbapi.Unavailable, match=with_facts("3 times", "not resent", "logs")):
+        other.execute(sql)
+
+    assert len(lost) == retry.MAX_LOST_LEADERS
+    other.rollback()
+    assert other.execute("SELECT max(n) FROM counter").fetchone() == (0,)
+
+
+@pytest.mark.parametrize("way", ASYNC_CALLS)
+def test_async_database_does_not_resend_a_statement_under_which_leaders_keep_dying(empty, other, lose, way):
+    lost = lose(b" counter", arrives=False, times=100)
+
+    with pytest.raises(errors.NotReady, match=with_facts("3 times", "not resent", "logs")):
+        call_async(empty, ASYNC_CALLS[way])
+
+    assert len(lost) == retry.MAX_LOST_LEADERS
+
+
+def test_shared_writes_under_which_leaders_keep_dying_are_not_resent(empty, other, lose):
+    async def burst(database):
+        inserts = [database.execute("INSERT INTO t VALUES (?)", (n,)) for n in range(50)]
+        outcomes = await asyncio.gather(*inserts[:25], database.execute(ADD), *inserts[25:], return_exceptions=True)
+        failure = outcomes.pop(25)
+        assert [outcome.rows_affected for outcome in outcomes] == [1] * 50
+        raise failure
+
+    lost = lose(ADD.encode(), arrives=False, times=100)
+
+    with pytest.raises(errors.NotReady, match=with_facts("not resent", "logs")):
+        call_async(empty, burst)
+
+    assert len(lost) <= retry.MAX_LOST_LEADERS + 1  # The first loss may have been that of a whole group.
+    assert count(other) == 0
+
+
+@pytest.mark.parametrize("sql", [COUNT, ADD])
+def test_two_lost_leaders_in_succession_are_invisible(other, lose, sql):
+    lost = lose(sql.encode(), arrives=False, times=2)
+
+    other.execute(sql)
+
+    assert len(lost) == 2
+    assert count(other) == (sql == ADD)
 
 
 def after_a_long_run(connection):

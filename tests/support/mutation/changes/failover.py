@@ -41,4 +41,10 @@ async def changed(route, mark, caller_identity, deadline):
         "lambda self, seconds, *, changes, is_statement=False: original(self, seconds, changes=changes)",
         f"{_TESTS}::test_a_slow_statement_is_not_sent_to_the_next_leader",
     ),
+    Change(
+        "a statement under which leaders keep dying is resent until its deadline",
+        "dbaccessor.client.retry:Losses.note",
+        "lambda self, error, *, is_last_attempt: None",
+        f"{_TESTS}::test_a_statement_under_which_leaders_keep_dying_is_not_resent",
+    ),
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 
 import pytest
 
@@ -75,6 +76,27 @@ def test_an_attempt_that_has_done_nothing_is_repeated():
 def test_any_other_error_ends_the_retries(error: Exception):
     with pytest.raises(type(error)):
         asyncio.run(retry.Retries(math.inf).run(raise_next, [error]))
+
+
+def lost(error_class: type[errors.DbAccessorError], answered_at: float) -> errors.DbAccessorError:
+    error = error_class("the connection ended")
+    error.connection_loss = errors.ConnectionLoss(answered_at, time.monotonic())
+    return error
+
+
+def test_many_connections_to_one_dead_leader_count_as_one_loss():
+    failures: list[Exception] = [lost(errors.NotReady, time.monotonic() - 1) for _ in range(4)]
+
+    assert asyncio.run(retry.Retries(math.inf).run(raise_next, failures)) == "done"
+
+
+@pytest.mark.parametrize("error_class", [errors.NotReady, errors.Indefinite])
+def test_giving_up_after_lost_leaders_still_says_whether_the_call_may_have_happened(error_class):
+    async def attempt() -> None:
+        raise lost(error_class, time.monotonic())
+
+    with pytest.raises(error_class, match="3 times"):
+        asyncio.run(retry.Retries(math.inf, retry_on=(error_class,)).run(attempt))
 
 
 def test_an_outer_run_gives_up_with_the_inner_one():
