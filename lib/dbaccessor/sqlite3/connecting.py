@@ -59,7 +59,9 @@ class Connection(stand_in.Connection, metaclass=_AcceptsStandardType):
         target = None if _CLUSTER_ARGUMENTS & cluster.keys() else _find_target(database)
         if target is None:
             arguments = {**cluster, "database": _database_name(database)}
-            files.check_imported(arguments, lambda: connecting.connect(**arguments, like_sqlite3=True))
+            files.check_imported(
+                arguments, lambda name: connecting.connect(**cluster, database=name, like_sqlite3=True)
+            )
         else:
             arguments = target.arguments | cluster
             target.local.check_file()

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.dbapi import exceptions
 from dbaccessor.sqlite3 import marker
 from dbaccessor.sqlite3.redirected_path import RedirectedPath
@@ -80,20 +81,40 @@ def is_same(one: str | Path, other: Path) -> bool:
     return os.path.realpath(one) == os.path.realpath(other)
 
 
-def check_imported(arguments: dict[str, Any], connect: Callable[[], Any]) -> None:
-    """Raise OperationalError if the database is empty, although a file with its name has data."""
+def check_imported(arguments: dict[str, Any], connect: Callable[[str], Any]) -> None:
+    """Raise OperationalError if the database is missing or empty, although a file with its name has data.
+
+    `connect` takes the name of a database.
+    """
     database = arguments["database"]
     path = Path(os.path.realpath(database))
-    if _has_data(path) and not lists_anything(connect()):
-        directory = arguments.get("directory") or "DIRECTORY"
-        dump = shlex.join(["sqlite3", str(path), ".dump --preserve-rowids"])
-        load = shlex.join(["dbaccessor", "sql", str(directory), "--database", database, "--write"])
-        command = shlex.join(["dbaccessor", "import", str(directory), str(path), "--database", database])
-        raise exceptions.OperationalError(
-            f"{path} contains data, but the cluster's database {database} is empty. To load the file while a"
-            f" member is running, run `{dump} | {load}`. To replace all of the cluster's data with the file, stop"
-            f" every member and run `{command} --put-aside`. To start with an empty database, move the file away"
+    if not _has_data(path):
+        return
+    command = shlex.join(["dbaccessor", "import", str(arguments.get("directory") or "DIRECTORY"), str(path)])
+    # A member creates the database when it connects, and a running cluster only imports under an unused name.
+    if arguments.get("address") and not _is_listed(connect(CONTROLLER), database):
+        problem = f"the cluster has no database {database}"
+        remedy = (
+            f"To add it, run `{command} --database {database}` while a member is running. To replace all of the"
+            " cluster's data with it, stop every member and add --put-aside"
         )
+    elif not lists_anything(connect(database)):
+        problem = f"the cluster's database {database} is empty"
+        remedy = (
+            f"To replace all of the cluster's data with the file, stop every member and run `{command} --database"
+            f" {database} --put-aside`. To keep its other databases, run `{command} --database NEW_NAME`, and connect"
+            " to that name"
+        )
+    else:
+        return
+    raise exceptions.OperationalError(
+        f"{path} contains data, but {problem}. {remedy}. To start with an empty database, move the file away"
+    )
+
+
+def _is_listed(controller: Any, database: str) -> bool:
+    with contextlib.closing(controller):
+        return bool(controller.execute("SELECT 1 FROM namespace_list WHERE namespace = ?", (database,)).fetchall())
 
 
 def _has_data(path: Path) -> bool:

@@ -12,14 +12,12 @@ These functions never change a file that has other content. They raise OSError.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import logging
 import os
 import re
 import sqlite3
 import stat
 import time
-import weakref
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -32,6 +30,7 @@ REASON: Final = (
     "this file only marks a database that is on a cluster: call dbaccessor.sqlite3.redirect in this process too, or"
     " replace the file with the output of `dbaccessor export`"
 )
+HOW_TO_EMPTY: Final = "To start with an empty database, drop its tables and reset its user_version instead"
 _BYTES: Final = 1024
 _ORIGIN: Final = re.compile(rb"cluster-id=([!-~]*) dqlite-id=(\d+);")
 _FILE_MODE: Final = 0o644
@@ -86,14 +85,14 @@ def is_blocked(path: Path) -> bool:
 
 def read_origin(path: Path) -> Origin | None:
     """Return the origin of an existing marker, or None if it only shows that some cluster has the database."""
-    with contextlib.suppress(FileNotFoundError):  # Another process has called `undo`.
+    with contextlib.suppress(FileNotFoundError):  # It has just been deleted.
         match = _ORIGIN.search(path.read_bytes())
         return None if match is None else Origin(match[1].decode(), int(match[2]))
     return UNUSED
 
 
 def record_origin(path: Path, origin: Origin) -> None:
-    """Update the marker, if there is one. It is overwritten in place, because other processes have it locked."""
+    """Update the marker, if there is one. It is overwritten in place, so it keeps its owner and mode."""
     if is_marker(path) and read_origin(path) != origin:
         with path.open("r+b", buffering=0) as file:
             file.write(_content(origin))
@@ -125,44 +124,8 @@ def block(path: Path) -> None:
         with (_wal_path(path) / _NOTE).open("w") as note:
             _share(note.fileno(), _FILE_MODE)
             note.write(_NOTE_TEXT)
-    if not has_other_content(path):  # SQLite leaves an empty file when it fails.
+    if size(path) == 0:  # SQLite leaves an empty file when it fails.
         path.unlink(missing_ok=True)
-
-
-class Hold:
-    """A shared lock on the marker, or on the directory that blocks the path.
-
-    While it is held, `remove` does nothing.
-    """
-
-    def __init__(self, path: Path) -> None:
-        descriptor = os.open(_guard_path(path), os.O_RDONLY)
-        self.release = weakref.finalize(self, os.close, descriptor)
-        self.release.atexit = False
-        fcntl.flock(descriptor, fcntl.LOCK_SH)
-
-
-def is_guarded(path: Path) -> bool:
-    return is_marker(path) or is_blocked(path)
-
-
-def remove(path: Path, *, keeps_empty_file: bool) -> None:
-    """Let SQLite use the path again, unless another process still redirects it."""
-    if not is_guarded(path):
-        return
-    descriptor = os.open(_guard_path(path), os.O_RDONLY)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return
-    finally:
-        os.close(descriptor)
-    if is_marker(path):
-        if keeps_empty_file:
-            os.truncate(path, 0)
-        else:
-            path.unlink(missing_ok=True)
-    unblock(path)
 
 
 def unblock(path: Path) -> None:
@@ -197,10 +160,6 @@ def _clear_journals(path: Path) -> None:
                 path,
                 new_path,
             )
-
-
-def _guard_path(path: Path) -> Path:
-    return path if is_marker(path) else _wal_path(path)
 
 
 def _wal_path(path: Path) -> Path:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import shlex
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -24,6 +25,8 @@ _IS_TABLE = "SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ? COLLA
 _ANY_TABLE = f"SELECT 1 FROM sqlite_schema WHERE name NOT IN ({internal_tables.NAMES}) LIMIT 1"
 # How long a client's first connection waits to learn the cluster's id. During an outage, its first write checks it.
 _ORIGIN_SECONDS = 2.0
+# How long to wait to learn whether a database has tables. A new cluster may take longer to find its members.
+PROBE_SECONDS = 5.0
 
 Query = Callable[..., Rows]
 
@@ -40,34 +43,43 @@ class RedirectedPath:
         self._is_active = False
         self._was_empty = marker.size(path) == 0 and not marker.is_blocked(path)
         self._has_existed = False
+        self._has_seen_marker = False
         self._has_warned_of_marker = False
+        self._has_tables: Callable[[float], bool | None] = lambda _: None
         # Whether the program saw no file even though the database has tables, and has not changed any row since.
         self._is_misled = False
         self._stamp = _stamp(path)
-        self._hold: marker.Hold | None = None
         # The client that is known to use the marker's cluster. A client never changes its cluster.
         self._checked_client: Client | None = None
         self._origin = marker.UNUSED
         self._refuse_local_database()
         cluster_check.before_start(path, cluster)
 
-    def begin(self, has_tables: Callable[[], bool | None]) -> None:
-        """Make the file exist if the database has tables. `has_tables` returns None if the cluster does not respond."""
+    def begin(self, has_tables: Callable[[float], bool | None], deadline: float) -> None:
+        """Make the file exist if the database has tables.
+
+        `has_tables` takes a deadline on the monotonic clock, and returns None if the cluster has not responded by then.
+        """
         self._is_active = True
+        self._has_tables = has_tables
         path = self._path
         with self._updating_marker():
             if self._was_empty or marker.size(path):
                 marker.place(path)
-            elif has_tables():
+            elif has_tables(deadline):
                 marker.place(path, origin=None)
             elif not marker.is_marker(path):  # Another process may have connected meanwhile.
                 marker.block(path)
         self._has_existed = self._was_empty or bool(marker.size(path))
 
+    def may_have_tables(self) -> bool:
+        """Ask the cluster through a new connection, and return False only if the database is known to be empty."""
+        return self._has_tables(time.monotonic() + PROBE_SECONDS) is not False
+
     def note_connection(self, client: Client, query: Query, *, creates: bool) -> bool:
         """Place the marker, as sqlite3 would create the file. Return False if the database does not exist.
 
-        Raises OperationalError if the client uses a different cluster than the marker's.
+        Raises OperationalError if the client uses a different cluster than the marker's, or the marker was deleted.
         """
         if not self._is_active:
             return True
@@ -108,14 +120,8 @@ class RedirectedPath:
             self._stamp = stamp
 
     def end(self) -> None:
-        if self._is_active:
-            self._is_active = False
-            if self._hold is not None:
-                self._hold.release()
-            try:
-                marker.remove(self._path, keeps_empty_file=self._was_empty)
-            except OSError as error:
-                log.warning("cannot remove the marker %s: %s; delete it to use a local file", self._path, error)
+        """Stop checking the path. The marker stays, because other processes must still not create a database there."""
+        self._is_active = False
 
     def _refuse_local_database(self) -> None:
         """Raise OperationalError for a real file, because a process without the redirection would write to it."""
@@ -146,24 +152,25 @@ class RedirectedPath:
         self._origin, self._checked_client = origin, client
 
     def _replace_missing_file(self) -> None:
-        """Place the marker again if it has been deleted."""
-        if not (self._is_active and self._has_existed) or marker.size(self._path) is not None:
+        """Place the marker again if it was deleted or emptied. Raises OperationalError if that would hide tables."""
+        if not (self._is_active and self._has_seen_marker) or marker.size(self._path):
             return
-        log.warning("%s was deleted, but its database on the cluster still has its tables: drop them", self._path)
+        if self.may_have_tables():
+            with contextlib.suppress(OSError):
+                if not marker.size(self._path):  # Another process may have started meanwhile.
+                    marker.block(self._path)
+            raise exceptions.OperationalError(
+                f"{self._path} was deleted or emptied, but it was only a marker, and the database on the cluster keeps"
+                f" its tables. {marker.HOW_TO_EMPTY}. To continue with the data, restart the program"
+            )
         with self._updating_marker():
             marker.place(self._path, self._origin)
-        self._has_existed = marker.size(self._path) is not None
 
     @contextlib.contextmanager
     def _updating_marker(self) -> Iterator[None]:
-        """Lock whatever guards the path once the block has changed it.
-
-        Errors are tolerated, because SQLite cannot create a database in a read-only directory either.
-        """
+        """Tolerate the block's errors, because SQLite cannot create a database in a read-only directory either."""
         try:
             yield
-            if marker.is_guarded(self._path):
-                self._hold = marker.Hold(self._path)
         except OSError as error:
             if marker.size(self._path) is None and not self._has_warned_of_marker:
                 self._has_warned_of_marker = True
@@ -173,6 +180,7 @@ class RedirectedPath:
                     self._path,
                     error.strerror,
                 )
+        self._has_seen_marker |= bool(marker.size(self._path))
 
 
 def _may_have_tables(query: Query) -> bool:

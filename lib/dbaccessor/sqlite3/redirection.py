@@ -7,6 +7,7 @@ import functools
 import logging
 import math
 import os
+import shutil
 import sqlite3
 import sys
 import threading
@@ -23,16 +24,14 @@ from dbaccessor.dbapi import exceptions
 from dbaccessor.dbapi.pragma_answers import WAIT_SECONDS
 from dbaccessor.embedded import launcher
 from dbaccessor.sql import statements
-from dbaccessor.sqlite3 import bypasses, connecting, files, marker, open_files
-from dbaccessor.sqlite3.redirected_path import RedirectedPath
+from dbaccessor.sqlite3 import bypasses, connecting, file_operations, files, marker, open_files
+from dbaccessor.sqlite3.redirected_path import PROBE_SECONDS, RedirectedPath
 from dbaccessor.standalone import DEFAULT_DATABASE, settings
 from dbaccessor.standalone.program import clusters
 from dbaccessor.standalone.settings import Location, Members, Settings
 
 log = logging.getLogger(__name__)
 
-# How long `redirect` waits to learn whether a database has tables. A new cluster may take longer to find its members.
-_PROBE_SECONDS: Final = 5.0
 _MIN_PROBE_SECONDS: Final = 0.5
 # The arguments of `dbaccessor.connect` that describe neither the cluster nor something that the library chooses.
 _CONNECTION_OPTIONS: Final = frozenset(
@@ -41,7 +40,7 @@ _CONNECTION_OPTIONS: Final = frozenset(
 )
 
 _lock: Final = threading.RLock()
-# While any file is redirected, this holds the original `sqlite3.connect` and its replacement.
+# While any file is redirected, this holds each original function and its replacement.
 _patches: Final[list[tuple[object, object]]] = []
 
 
@@ -52,12 +51,12 @@ class Redirection:
         self._targets = targets
 
     def undo(self) -> None:
-        """Let `sqlite3.connect` open the files again. Open connections stay on the cluster, and no data is copied."""
+        """End the redirection. Open connections stay on the cluster, and the markers stay until you delete them."""
         with _lock:
             files.redirected[:] = [target for target in files.redirected if target not in self._targets]
             for target in self._targets:
                 target.local.end()
-            if _patches and not files.redirected:
+            while _patches and not files.redirected:
                 original, replacement = _patches.pop()
                 _replace_in_modules(replacement, original)
 
@@ -107,15 +106,18 @@ def redirect(
             raise
         if not _patches:
             _patches.append((sqlite3.connect, _wrap_connect(sqlite3.connect)))
-            _replace_in_modules(*_patches[0])
+            _patches.append((shutil.copyfileobj, file_operations.wrap_copyfileobj(shutil.copyfileobj)))
+            for original, replacement in _patches:
+                _replace_in_modules(original, replacement)
             bypasses.watch()
+            file_operations.watch()
         files.redirected.extend(targets)
         for target in targets:
             files.failed.pop(target.path, None)
     _start_member(cluster)
-    deadline = time.monotonic() + min(_PROBE_SECONDS, options.get("start_seconds", math.inf))
+    deadline = time.monotonic() + min(PROBE_SECONDS, options.get("start_seconds", math.inf))
     for target in targets:
-        target.local.begin(functools.partial(_has_tables, target, deadline))
+        target.local.begin(functools.partial(_has_tables, target), deadline)
     return Redirection(targets)
 
 
@@ -197,7 +199,7 @@ def _wrap_connect(original: Callable[..., sqlite3.Connection]) -> Callable[..., 
 
 
 def _replace_in_modules(old: object, new: object) -> None:
-    """Replace a function in sqlite3, and wherever `from sqlite3 import connect` has copied it."""
+    """Replace a function in its module, and wherever an import statement has copied it."""
     for module_name, module in sys.modules.copy().items():
         if type(module) is types.ModuleType and module_name != "_sqlite3":  # Any access would load a lazy module.
             vars(module).update({name: new for name, value in vars(module).copy().items() if value is old})

@@ -1,12 +1,17 @@
 """`redirect` sends the named files to the cluster, and nothing else."""
 
 import contextlib
+import gzip
 import json
 import os
+import shlex
+import shutil
 import sqlite3
 import subprocess
 import sys
+import tarfile
 import tempfile
+import zipfile
 from pathlib import Path
 from sqlite3 import connect as imported_earlier
 
@@ -59,8 +64,6 @@ def test_each_spelling_of_the_file_is_redirected(empty, tmp_path):
         assert is_replicated(sqlite3.dbapi2.connect(database=file))
         assert is_replicated(imported_earlier(file, 1.0))
 
-    assert not file.exists()
-
 
 def test_a_tilde_means_the_home_directory(empty, tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
@@ -94,14 +97,11 @@ def test_undo_ends_only_its_own_redirection(empty):
     assert imported_earlier is original
 
 
-def test_the_file_of_a_new_database_exists_from_the_first_connection_until_undo(empty):
+def test_the_file_of_a_new_database_exists_from_the_first_connection(empty):
     with redirect("app.db", **empty):
         assert not Path("app.db").exists()
         run("app.db", SETUP)
         assert os.listdir() == ["app.db"]
-
-    assert os.listdir() == []
-    assert run_in_another_process(SETUP) == ""
 
 
 def test_file_exists_immediately_if_the_database_has_tables(empty):
@@ -135,7 +135,7 @@ def test_the_log_of_a_database_that_was_moved_away_does_not_open_the_path(empty,
     assert [path.read_bytes() for path in Path().glob("app.db-wal.*")] == ([content] if has_frames else [])
 
 
-def test_a_deleted_marker_is_replaced_at_the_next_write(empty):
+def test_the_deleted_marker_of_an_empty_database_is_replaced_at_the_next_write(empty):
     with redirect("app.db", **empty), contextlib.closing(sqlite3.connect("app.db")) as db:
         origin = marker.read_origin(Path("app.db"))
         Path("app.db").unlink()
@@ -146,13 +146,16 @@ def test_a_deleted_marker_is_replaced_at_the_next_write(empty):
         assert marker.read_origin(Path("app.db")) == origin != marker.UNUSED
 
 
-def test_the_marker_stays_while_another_process_redirects_the_path(empty):
+@pytest.mark.parametrize("has_connected", [False, True])
+def test_the_path_stays_guarded_after_undo(empty, has_connected):
     with redirect("app.db", **empty):
-        run("app.db", SETUP)
-        other = marker.Hold(Path("app.db"))  # Each open file has a lock of its own, as another process would.
+        if has_connected:
+            run("app.db", SETUP)
 
-    assert "only marks" in run_in_another_process(SETUP)
-    other.release()
+    assert run_in_another_process(SETUP)
+
+    os.remove("app.db") if has_connected else shutil.rmtree("app.db-wal")
+    assert run_in_another_process(SETUP) == ""
 
 
 def test_path_in_a_missing_directory_is_guarded_too(empty, monkeypatch):
@@ -163,13 +166,11 @@ def test_path_in_a_missing_directory_is_guarded_too(empty, monkeypatch):
         assert run_in_another_process(SETUP)
 
 
-def test_an_empty_file_is_marked_and_is_empty_again_after_undo(empty):
+def test_an_empty_file_is_marked(empty):
     Path("app.db").touch()
 
     with redirect("app.db", **empty):
         assert "only marks a database" in run_in_another_process(SETUP)
-
-    assert Path("app.db").read_bytes() == b""
 
 
 @pytest.mark.parametrize(
@@ -209,7 +210,7 @@ def test_a_local_database_is_refused_until_it_is_moved_away(empty, script):
 def test_a_local_database_that_replaces_the_marker_stops_connections_and_writes(empty):
     with redirect("app.db", **empty), contextlib.closing(sqlite3.connect("app.db")) as db:
         run("new.db", SETUP)
-        Path("new.db").rename("app.db")
+        subprocess.run(["mv", "new.db", "app.db"], check=True)
 
         for attempt in (lambda: db.executescript(SETUP), lambda: sqlite3.connect("app.db")) * 2:
             with pytest.raises(sqlite3.OperationalError, match="is a local database"):
@@ -274,14 +275,106 @@ def test_redirect_starts_the_member_without_waiting_for_the_others():
         dbaccessor.close_all()
 
 
-def test_deleting_the_marker_warns_that_the_tables_stay(empty, caplog):
-    with redirect("app.db", **empty):
-        run("app.db", SETUP)
-        Path("app.db").unlink()
+@pytest.mark.parametrize("command", ["rm var/app.db", "truncate -s 0 var/app.db", "rmtree"])
+def test_a_database_whose_marker_is_gone_is_refused_until_the_next_start(empty, command, monkeypatch):
+    fill(empty)
 
-        run("app.db", "SELECT * FROM t")
+    with redirect("var/app.db", **empty), contextlib.closing(sqlite3.connect("var/app.db")) as db:
+        shutil.rmtree("var") if command == "rmtree" else subprocess.run(command.split(), check=True)
 
-    assert "app.db was deleted" in caplog.text
+        for attempt in (lambda: db.execute("INSERT INTO t VALUES (2)"), lambda: sqlite3.connect("var/app.db")) * 2:
+            with pytest.raises(sqlite3.OperationalError, match=with_facts("app.db", "deleted", "drop", "restart")):
+                attempt()
+        monkeypatch.chdir("var")
+        assert run_in_another_process(SETUP)
+
+    with redirect("app.db", **empty), contextlib.closing(sqlite3.connect("app.db")) as db:
+        assert db.execute("SELECT a FROM t").fetchall() == [(1,)]
+
+
+def compress(file):
+    with open(file, "rb") as source, gzip.open("copy.gz", "wb") as archive:
+        shutil.copyfileobj(source, archive)
+
+
+def add_to_tar(file):
+    with tarfile.open("copy.tar", "w") as archive:
+        archive.add(file)
+
+
+def add_to_zip(file):
+    with zipfile.ZipFile("copy.zip", "w") as archive:
+        archive.write(file)
+
+
+def copy_with_pathlib(file):
+    if sys.version_info < (3, 14):
+        pytest.skip("Path.copy needs Python 3.14")
+    Path(file).copy("copy")
+
+
+FILE_OPERATIONS = {
+    "copy": (lambda file: shutil.copy2(file, "copy"), "dbaccessor export"),
+    "copy through a link": (lambda _: shutil.copy("link", "copy"), "dbaccessor export"),
+    "pathlib": (copy_with_pathlib, "dbaccessor export"),
+    "gzip": (compress, "dbaccessor export"),
+    "tar": (add_to_tar, "dbaccessor export"),
+    "zip": (add_to_zip, "dbaccessor export"),
+    "copytree": (lambda _: shutil.copytree("var", "copy"), "exclude"),
+    "make_archive": (lambda _: shutil.make_archive("copy", "zip", "var"), "exclude"),
+    "move": (lambda file: shutil.move(file, "copy"), "dbaccessor export"),
+    "link": (lambda file: os.link(file, "copy"), "dbaccessor export"),
+    "copy back": (lambda file: shutil.copy("old", file), "dbaccessor import"),
+    "move back": (lambda file: Path("old").replace(file), "dbaccessor import"),
+    "write": (lambda file: Path(file).write_bytes(b""), "drop"),
+    "truncate": (lambda file: os.truncate(file, 0), "drop"),
+    "delete": (os.remove, "drop"),
+}
+
+
+@pytest.mark.parametrize(("operation", "remedy"), FILE_OPERATIONS.values(), ids=FILE_OPERATIONS)
+def test_the_marker_cannot_be_handled_as_if_it_were_the_data(empty, operation, remedy):
+    fill(empty)
+    run("old", SETUP)
+    Path("link").symlink_to("var/app.db")
+
+    with redirect("var/app.db", **empty):
+        with pytest.raises(sqlite3.NotSupportedError, match=with_facts("app.db", remedy)):
+            operation("var/app.db")
+
+        assert marker.is_marker(Path("var/app.db"))
+        assert not Path("copy").is_file()
+
+
+def test_a_program_can_check_its_file_and_handle_other_files(empty):
+    fill(empty)
+
+    with redirect("var/app.db", **empty):
+        Path("var/app.db").touch()
+        Path("var/app.db").open("a").close()
+        assert Path("var/app.db").read_bytes().startswith(b"SQLite format 3")
+        os.symlink("var/app.db", "app.db")
+        os.remove("app.db")
+        Path("var/notes").write_text("milk")
+        compress("var/notes")
+        shutil.copytree("var", "copy", ignore=shutil.ignore_patterns("app.db"))
+
+        assert os.listdir("copy") == ["notes"]
+        assert is_replicated(sqlite3.connect("var/app.db"))
+
+
+def test_a_tree_that_includes_the_members_data_can_be_copied():
+    try:
+        with redirect("site/var/app.db", "site/data", f"127.80.{os.getpid() % 250}.24"):
+            run("site/var/app.db", SETUP)
+
+            shutil.copytree("site", "copy", ignore=lambda parent, names: names if parent.endswith("data") else ())
+            with pytest.raises(sqlite3.NotSupportedError, match=with_facts("dbaccessor export", "site/data")):
+                shutil.copytree("site/var", "part")
+    finally:
+        dbaccessor.close_all()
+
+    assert marker.is_marker(Path("copy/var/app.db"))
 
 
 @pytest.mark.parametrize("mode", ["ro", "rw"])
@@ -304,11 +397,27 @@ def test_a_read_only_uri_refuses_writes(empty):
 def test_connect_needs_an_import_while_only_the_file_of_that_name_has_data(empty):
     run("main", "CREATE TABLE t (a)")
 
-    remedies = r"rowids' \| dbaccessor sql DIRECTORY --database main .* import DIRECTORY \S+/main --database main"
+    remedies = r"^[^`]*`dbaccessor import DIRECTORY \S+/main --database main --put-aside`.*--database NEW_NAME`"
     with pytest.raises(sqlite3.OperationalError, match=remedies):
         dbaccessor.sqlite3.connect("main", **empty)
     fill(empty)
     assert is_replicated(dbaccessor.sqlite3.connect("main", **empty))
+
+
+def test_the_advised_import_keeps_the_user_version():
+    run("shop.db", "CREATE TABLE t (a); PRAGMA user_version = 2")
+    member = {"directory": "my data", "address": f"127.80.{os.getpid() % 250}.25"}
+
+    try:
+        with pytest.raises(sqlite3.OperationalError) as refusal:
+            dbaccessor.sqlite3.connect("shop.db", **member)
+        command = shlex.split(str(refusal.value).split("`")[1])
+        subprocess.run([sys.executable, "-m", *command], check=True, timeout=60)
+
+        with contextlib.closing(dbaccessor.sqlite3.connect("shop.db", **member)) as db:
+            assert db.execute("PRAGMA user_version").fetchone() == (2,)
+    finally:
+        dbaccessor.close_all()
 
 
 @pytest.mark.parametrize("opened", ["cache.sqlite", "cache.db", "cache/cache.db"])

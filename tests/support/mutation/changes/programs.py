@@ -177,4 +177,16 @@ CHANGES = (
         "lambda: None",
         "tests/functional/dbaccessor/standalone/test_exiting.py::test_each_write_during_the_exit_is_stored_once",
     ),
+    Change(
+        "a program's backup of its redirected file contains no data",
+        "dbaccessor.sqlite3.file_operations:_refuse",
+        "lambda target, verb, remedy: None",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_the_marker_cannot_be_handled_as_if_it_were_the_data",
+    ),
+    Change(
+        "a program that has deleted its file continues with the old rows",
+        "dbaccessor.sqlite3.redirected_path:RedirectedPath._replace_missing_file",
+        "lambda self: None",
+        "tests/functional/dbaccessor/sqlite3/test_redirection.py::test_a_database_whose_marker_is_gone_is_refused_until_the_next_start",
+    ),
 )
