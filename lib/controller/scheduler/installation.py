@@ -23,7 +23,7 @@ from controller.plugins import compatibility, loader, wheels
 from controller.plugins.rollout import Release, Rollout, Wheel
 from controller.plugins.service import Packages
 from controller.plugins.wheel_table import WHEEL_SECONDS
-from controller.scheduler import commands, store, trial
+from controller.scheduler import commands, settings, store, trial
 from controller.scheduler.launcher import Launcher
 from controller.scheduler.listing import Changed, format_time
 from controller.scheduler.records import JobId, Record
@@ -132,6 +132,7 @@ class Installation:
         old = (await store.catalogue(tx)).definitions
         await store.put_packages(tx, change_id, packages, contents)
         new = (await store.catalogue(tx)).definitions
+        settings.check_installation(old, new)
         now = time.time()
         epoch = str(self._databases.epoch)
         for name in old | new:

@@ -53,6 +53,7 @@ def make_setup(name: str, catalogue: Catalogue, charm: CharmSettings, unpacker: 
     definition = package.definitions[name]
     provided = settings.given(name, definition, catalogue, charm)
     try:
+        settings.check_secrets(name, catalogue, charm)
         values = definition.resolve({key: setting.text for key, setting in provided.items()})
     except ValueError as error:
         return Obstacle(str(error))

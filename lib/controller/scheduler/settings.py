@@ -2,6 +2,9 @@
 
 The charm's `job-secrets` option takes precedence over its `job-settings` option, and both take precedence over `hactl
 job-config`. In job names and keys, hyphens and underscores are interchangeable.
+
+A key in `job-secrets` has the form JOB-KEY. Both parts may contain hyphens, so it can match the settings of several
+jobs. None of them then gets its value.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from controller.jobs.definition import Definition, hyphenated
 from controller.scheduler.listing import SettingStatus
 from controller.scheduler.store import Catalogue
 from controller.unit.charm_settings import CharmSettings
+from dbaccessor import errors
 
 MAX_VALUE_BYTES: Final = 1 << 16
 
@@ -38,7 +42,10 @@ def given(name: str, definition: Definition, catalogue: Catalogue, charm: CharmS
     for key in definition.keys:
         spelling = hyphenated(key)
         is_secret = key in definition.secrets
-        if (text := charm.secrets.get(f"{name}-{spelling}")) is not None:
+        secret_key = _secret_key(name, key)
+        if (text := charm.secrets.get(secret_key)) is not None:
+            if len(_owners(catalogue.definitions)[secret_key]) > 1:
+                continue
             values[key] = GivenSetting(setting_text.normalized(text), source="job-secrets", is_secret=True)
         elif (text := from_charm.get(spelling)) is not None:
             values[key] = GivenSetting(setting_text.normalized(text), source="job-settings", is_secret=is_secret)
@@ -94,10 +101,47 @@ def unused(catalogue: Catalogue, charm: CharmSettings) -> Iterator[str]:
         for key in options:
             if hyphenated(key) not in declared_keys[hyphenated(name)]:
                 yield f"job-settings contains {key}, which job {name} does not declare"
-    secret_keys = {f"{name}-{key}" for name, keys in declared_keys.items() for key in keys}
+    secret_keys = _owners(catalogue.definitions)
     for key in charm.secrets:
         if key not in secret_keys:
             yield f"job-secrets contains {key}, which does not match any job's JOB-KEY"
+
+
+def check_secrets(name: str, catalogue: Catalogue, charm: CharmSettings) -> None:
+    """Raise ValueError if `job-secrets` has a value that could be meant for either this job or another one."""
+    for secret_key, owners in _owners(catalogue.definitions).items():
+        if len(owners) > 1 and name in owners and secret_key in charm.secrets:
+            raise ValueError(_describe_ambiguity(secret_key, owners))
+
+
+def check_installation(old: Mapping[str, Definition], new: Mapping[str, Definition]) -> None:
+    """Raise Refused if the new jobs add an ambiguous key. One that exists already does not block other changes."""
+    old_owners = _owners(old)
+    for secret_key, owners in _owners(new).items():
+        if len(owners) > 1 and owners.keys() - old_owners.get(secret_key, {}).keys():
+            raise errors.Refused(_describe_ambiguity(secret_key, owners))
+
+
+def _secret_key(name: str, key: str) -> str:
+    return f"{name}-{hyphenated(key)}"
+
+
+def _owners(definitions: Mapping[str, Definition]) -> dict[str, dict[str, str]]:
+    """Map each possible key in `job-secrets` to the jobs that it matches, each with the name of its setting."""
+    owners: dict[str, dict[str, str]] = {}
+    for name, definition in definitions.items():
+        for key in definition.keys:
+            owners.setdefault(_secret_key(name, key), {})[name] = key
+    return owners
+
+
+def _describe_ambiguity(secret_key: str, owners: Mapping[str, str]) -> str:
+    matches = " and ".join(f"{key} of job {name}" for name, key in sorted(owners.items()))
+    # Once only one job matches, it gets the value, even if that was meant for the other.
+    return (
+        f"the job-secrets key {secret_key} matches {matches}: rename the setting or the job that the key is not meant"
+        " for"
+    )
 
 
 def _charm_options_of(name: str, charm: CharmSettings) -> dict[str, str]:

@@ -139,6 +139,8 @@ def test_failed_trial_changes_nothing(single):
     assert "SQLite reserves the name journal" in refusal("@job\ndef journal(): pass")
     assert "no longer has an entry point" in refusal("")
     assert "both define a job named clock" in refusal(program(), name="other")
+    mail = "@job(secrets=['token'])\ndef mail_eu(run): pass\n@job(secrets=['eu_token'])\ndef mail(run): pass"
+    assert has_facts(refusal(mail, name="mail"), "mail-eu-token", "rename")
 
     assert single.rows("job-clock", "SELECT name FROM pragma_table_info('tick')") == [["at"]]
     assert (single.job("clock")["package"], single.job("clock")["last-error"].count("Error")) == ("clock 1", 0)

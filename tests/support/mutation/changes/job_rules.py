@@ -109,4 +109,10 @@ CHANGES = (
         "lambda database, definition, seconds, roll_back=False: original(database, definition, seconds)",
         "tests/functional/controller/jobs/test_one_controller.py::test_failed_trial_changes_nothing",
     ),
+    Change(
+        "a job gets the secret of another job",
+        "controller.scheduler.settings:_owners",
+        "lambda definitions: {key: dict([owners.popitem()]) for key, owners in original(definitions).items()}",
+        "tests/unit/controller/scheduler/test_settings.py::test_secret_that_matches_two_jobs_goes_to_neither",
+    ),
 )

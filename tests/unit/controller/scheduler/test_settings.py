@@ -2,9 +2,11 @@ import pytest
 
 from controller.jobs.definition import Definition
 from controller.plugins.rollout import Wheel
-from controller.scheduler import settings
+from controller.scheduler import run_setup, settings
 from controller.scheduler.store import Catalogue, Package
 from controller.unit.charm_settings import CharmSettings
+from dbaccessor import errors
+from message_facts import has_facts, with_facts
 
 DEFINITION = Definition(settings={"url": None, "page_size": 1, "user": None}, secrets=("api_key",))
 PACKAGE = Package(Wheel("feed", "1", "", 0), (), {}, {"read-feed": DEFINITION})
@@ -22,6 +24,36 @@ def test_charm_values_take_precedence_and_job_secrets_are_always_secret():
         "user": ("me", "job-secrets", True),
         "api_key": ("stored", "hactl", True),
     }
+
+
+MAIL = {"mail-eu": Definition(secrets=("token",)), "mail": Definition(settings={"eu_token": "default"})}
+WITH_MAIL = Catalogue(1, (PACKAGE, Package(Wheel("mail", "1", "", 0), (), {}, MAIL)))
+
+
+@pytest.mark.parametrize("name", MAIL)
+def test_secret_that_matches_two_jobs_goes_to_neither(name):
+    charm = CharmSettings({}, {"mail-eu-token": "hunter2"})
+
+    assert settings.given(name, MAIL[name], WITH_MAIL, charm) == {}
+    obstacle = run_setup.make_setup(name, WITH_MAIL, charm, unpacker=None)
+    assert has_facts(obstacle.reason, "mail-eu-token", "eu_token", "job mail-eu", "rename")
+
+
+def test_ambiguous_key_stops_only_its_own_jobs_and_only_while_it_has_a_value():
+    charm = CharmSettings({}, {"mail-eu-token": "hunter2", "read-feed-user": "me"})
+
+    settings.check_secrets("read-feed", WITH_MAIL, charm)
+    settings.check_secrets("mail", WITH_MAIL, CharmSettings({}, {"read-feed-user": "me"}))
+
+    assert settings.given("read-feed", DEFINITION, WITH_MAIL, charm)["user"].text == "me"
+
+
+def test_installation_cannot_add_an_ambiguous_key_but_can_keep_one():
+    settings.check_installation(MAIL, WITH_MAIL.definitions)
+
+    for old in ({}, {"mail": MAIL["mail"]}, MAIL | {"mail": Definition()}):
+        with pytest.raises(errors.Refused, match=with_facts("mail-eu-token", "rename")):
+            settings.check_installation(old, MAIL)
 
 
 def test_misspelled_charm_keys_are_reported():
