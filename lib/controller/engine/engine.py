@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import json
 import logging
 import math
@@ -194,6 +195,7 @@ class Engine:
         # Clear `hurry` here. The task would clear it too late, and lose a `_bounce` that came before its first step.
         node.hurry.clear()
         node.task = asyncio.get_running_loop().create_task(self._supervise(name, node, delay_seconds), name=name)
+        node.task.add_done_callback(functools.partial(self._finish_unstarted, name, node))
 
     async def _supervise(self, name: str, node: _Node, delay_seconds: float) -> None:
         error: Exception | None = None
@@ -204,11 +206,22 @@ class Engine:
                         await node.hurry.wait()  # Set when an input has changed.
             error = await self._start_and_run(name, node)
         except asyncio.CancelledError:
-            if self._running and not node.stopping:
-                # The dependency engine did not cancel this task, so other code cancelled something that the worker was
-                # awaiting. Treat this as a failure, which delays the restart. Otherwise it could repeat in a tight
-                # loop.
-                error = self._apply_filter(node, EngineError("cancelled from outside the dependency engine"))
+            error = self._error_for_cancellation(node)
+        self._finish(name, node, error)
+
+    def _finish_unstarted(self, name: str, node: _Node, task: asyncio.Task[None]) -> None:
+        """Handle a task that was cancelled before its first step, and so never ran any of `_supervise`."""
+        if node.task is task and task.cancelled():
+            self._finish(name, node, self._error_for_cancellation(node))
+
+    def _error_for_cancellation(self, node: _Node) -> Exception | None:
+        if node.stopping or not self._running:
+            return None
+        # The dependency engine did not cancel this task, so other code cancelled something that the worker was
+        # awaiting. Treat this as a failure, which delays the restart. Otherwise it could repeat in a tight loop.
+        return self._apply_filter(node, EngineError("cancelled from outside the dependency engine"))
+
+    def _finish(self, name: str, node: _Node, error: Exception | None) -> None:
         told_to_stop = node.stopping or not self._running
         was_running = node.worker is not None
         node.worker = None
@@ -327,7 +340,7 @@ class Engine:
             raise cancellation
 
     def _running_tasks(self) -> dict[str, asyncio.Task[None]]:
-        # Also check `task.done()`: a task that was cancelled before its first step has not cleared `node.task`.
+        # Also check `task.done()`: `_finish_unstarted` only clears `node.task` in the next loop iteration.
         tasks = {name: node.task for name, node in self._nodes.items() if name not in self.abandoned}
         return {name: task for name, task in tasks.items() if task is not None and not task.done()}
 

@@ -329,6 +329,27 @@ def test_hold_back_stops_worker_and_dependants_until_let_go():
     jumping_loop.run(play())
 
 
+@pytest.mark.parametrize("held_seconds", [None, 60])
+def test_worker_that_is_held_back_before_its_first_step_starts_when_let_go(held_seconds: float | None):
+    async def play() -> None:
+        stage = Stage()
+        async with running({"a": stage.manifold("a")}) as engine:
+            engine.hold_back("a")
+            await asyncio.sleep(1)
+
+            engine.let_go("a")
+            engine.hold_back("a")
+            if held_seconds:
+                await asyncio.sleep(held_seconds)
+                assert engine.report()["manifolds"]["a"]["state"] == "stopped"
+            engine.let_go("a")
+            await asyncio.sleep(0.1)
+
+            assert stage.diary == ["+a", "-a", "+a"]
+
+    jumping_loop.run(play())
+
+
 def test_error_during_stop_is_logged_and_the_worker_restarts(caplog: pytest.LogCaptureFixture):
     async def play() -> None:
         stage = Stage()
