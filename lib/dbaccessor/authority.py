@@ -15,6 +15,7 @@ from __future__ import annotations
 import argparse
 import datetime
 import os
+import shlex
 import stat
 import sys
 from pathlib import Path
@@ -139,7 +140,7 @@ def _load(directory: Path) -> Stored:
     if _is_open_to_all_users(path):
         raise NotDone(
             f"every user of this machine can access {path}, and its key gives access to all data: run"
-            f" `chmod o= {path}`, or mount the secret with mode 0440"
+            f" `chmod o= {shlex.quote(str(path))}`, or mount the secret with mode 0440"
         )
     return stored
 
@@ -159,15 +160,15 @@ def _now() -> datetime.datetime:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    standard_output.use_utf8()
+    standard_output.set_up()
     options = _parser().parse_args(arguments)
     try:
-        print(_execute(options))
+        standard_output.print_line(_execute(options))
         return 0
     except NotDone as error:
-        print(error, file=sys.stderr)
+        standard_output.warn(str(error))
     except OSError as error:
-        print(f"{error.filename or options.dir}: {error.strerror or error}", file=sys.stderr)
+        standard_output.warn(f"{error.filename or options.dir}: {error.strerror or error}")
     return 1
 
 
@@ -208,7 +209,7 @@ def _execute(options: argparse.Namespace) -> str:
 def _parser() -> argparse.ArgumentParser:
     assert __doc__ is not None
     head, _, epilog = __doc__.partition("\n\n")
-    parser = argparse.ArgumentParser(
+    parser = standard_output.ArgumentParser(
         prog="python -m dbaccessor.authority",
         description=head.partition(":")[0] + ".",
         epilog=epilog,

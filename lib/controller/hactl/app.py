@@ -31,6 +31,7 @@ from controller.hactl.verbs import (
     users,
     workers,
 )
+from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text import standard_output
 
 STATE_DIR = Path("/var/lib/ha-controller")
@@ -38,6 +39,15 @@ STATE_DIR = Path("/var/lib/ha-controller")
 
 class _GroupedCommands(TyperGroup):
     """Lists the subcommands by purpose in `hactl --help`, one per line."""
+
+    def invoke(self, ctx: Any) -> Any:
+        """Escape the arguments that a usage error quotes."""
+        try:
+            return super().invoke(ctx)
+        except Exception as error:
+            if isinstance(message := getattr(error, "message", None), str):  # Typer does not export UsageError.
+                vars(error)["message"] = plain(message, None)
+            raise
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Accept a state directory right after the subcommand, as the `dbaccessor` command does."""
@@ -70,7 +80,7 @@ app = typer.Typer(
 
 
 def run() -> None:
-    standard_output.use_utf8()
+    standard_output.set_up()
     os.umask(0o077)  # Recovered and restored data files must be accessible only to their owner.
     # Silence the API client's warnings: they are for programs that embed it, and hactl prints errors itself.
     logging.getLogger("controller.api").setLevel(logging.ERROR)
@@ -79,7 +89,7 @@ def run() -> None:
 
 def _print_version(is_requested: bool) -> None:
     if is_requested:
-        typer.echo(f"hactl {controller.__version__}")
+        output.print_lines(f"hactl {controller.__version__}")
         raise typer.Exit
 
 

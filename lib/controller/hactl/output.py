@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import enum
 import functools
-import json
 from collections.abc import Callable, Iterable, Mapping
 from typing import Annotated, Any, TypeVar
 
@@ -18,6 +17,7 @@ from dbaccessor.cli import interrupts
 from dbaccessor.cli.table import Line
 from dbaccessor.cli.table import columns as columns
 from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import standard_output
 from dbaccessor.support.text.reader import Unreadable
 
 _F = TypeVar("_F", bound=Callable[..., object])
@@ -34,7 +34,13 @@ FormatOption = Annotated[Format, typer.Option("--format", help="The output forma
 def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:
     """Wrap the subcommand `verb`, so that a Failure or an error in `codes` exits with the corresponding status."""
 
-    errors: tuple[type[Exception], ...] = (Failure, interrupts.Interrupted, Unreadable, *codes)
+    errors: tuple[type[Exception], ...] = (
+        Failure,
+        interrupts.Interrupted,
+        Unreadable,
+        standard_output.Unprintable,
+        *codes,
+    )
 
     @functools.wraps(verb)
     def run(*arguments: Any, **options: Any) -> object:
@@ -53,15 +59,20 @@ def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:
 
 def print_json(document: Any, indent: int = 2) -> None:
     """Print a document as indented JSON. A `msgspec.Raw` is treated as already encoded."""
-    text = msgspec.json.format(msgspec.json.encode(document), indent=indent).decode()
-    # JSON strings may contain some raw control characters. Escape them to protect the terminal; the value is the same.
-    typer.echo("".join(c if c.isprintable() or c == "\n" else json.dumps(c)[1:-1] for c in text))
+    standard_output.print_json(msgspec.json.format(msgspec.json.encode(document), indent=indent).decode())
+    standard_output.flush()
 
 
 def print_lines(*lines: str) -> None:
-    """Print lines. Escape control characters, which could move the terminal's cursor or hide text."""
-    for line in lines or ("",):
-        typer.echo(plain(line, None))
+    """Print escaped lines for a person."""
+    standard_output.print_lines(lines or ("",))
+    standard_output.flush()
+
+
+def print_data(records: Iterable[str], ending: str = "\n") -> None:
+    """Print records that a program will read, exactly. Raises Unprintable."""
+    standard_output.print_data(records, ending)
+    standard_output.flush()
 
 
 def print_result(format: Format, document: Any, lines: Iterable[str]) -> None:
@@ -69,8 +80,8 @@ def print_result(format: Format, document: Any, lines: Iterable[str]) -> None:
     if format is Format.JSON:
         print_json(document)
     else:
-        for line in lines:
-            print_lines(line)
+        standard_output.print_lines(lines)
+        standard_output.flush()
 
 
 def show(lines: Iterable[Line]) -> None:
@@ -81,4 +92,8 @@ def show(lines: Iterable[Line]) -> None:
 
 
 def warn(sentence: str) -> None:
-    typer.echo(plain(f"hactl: {sentence}", None), err=True)
+    standard_output.warn(f"hactl: {sentence}")
+
+
+def confirm(question: str) -> bool:
+    return typer.confirm(plain(question, None), err=True)

@@ -7,7 +7,6 @@ import contextlib
 import dataclasses
 import datetime
 import sqlite3
-import sys
 from collections import defaultdict
 from collections.abc import AsyncGenerator
 from pathlib import Path
@@ -43,6 +42,7 @@ from dbaccessor.standalone import settings
 from dbaccessor.state import backup_times, directory_lock
 from dbaccessor.support import files
 from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import standard_output
 
 
 def back_up(directory: Path, file: Path) -> None:
@@ -73,16 +73,16 @@ def back_up_into(directory: Path, folder: Path, keep: int) -> None:
             old.unlink(missing_ok=True)
         except OSError as error:
             # Don't fail: a timer would retry the command, and each retry would expire another day's backup.
-            print(f"dbaccessor: the backup succeeded, but {old} cannot be deleted: {error.strerror}", file=sys.stderr)
+            standard_output.warn(f"dbaccessor: the backup succeeded, but {old} cannot be deleted: {error.strerror}")
         else:
-            print(f"deleted {old}")
+            standard_output.print_line(f"deleted {old}")
 
 
 def check(file: Path) -> None:
     manifest = backup_files.check(file)
-    print(f"{pipes.input_name(file)} is intact and contains the databases {_names(manifest)}")
+    standard_output.print_line(f"{pipes.input_name(file)} is intact and contains the databases {_names(manifest)}")
     if warning := removed_databases.left_out(manifest):
-        print(warning)
+        standard_output.print_line(warning)
 
 
 def export(source: Path, file: Path, database: str) -> None:
@@ -122,7 +122,7 @@ def _unpack_plain(backup: Path, database: str, work_dir: Path, file: Path) -> Ma
         raise errors.Refused(f"{database} cannot be exported: {error}") from error
     for failure in failures:
         remedy = "run REINDEX in the program that uses the file"
-        print(f"dbaccessor: with SQLite {sqlite3.sqlite_version}, {plain(failure)}: {remedy}", file=sys.stderr)
+        standard_output.warn(f"dbaccessor: with SQLite {sqlite3.sqlite_version}, {plain(failure)}: {remedy}")
     unused_space.erase(database, unpacked)  # This also covers the tables just dropped, and backups by older versions.
     unpacked.chmod(0o600)
     files.sync(unpacked)
@@ -132,7 +132,7 @@ def _unpack_plain(backup: Path, database: str, work_dir: Path, file: Path) -> Ma
 
 
 def _report(file: Path, message: str) -> None:
-    print(f"{pipes.output_name(file)} {message}", file=backup_files.message_stream(file))
+    standard_output.print_lines([f"{pipes.output_name(file)} {message}"], backup_files.message_stream(file))
 
 
 def _names(manifest: Manifest) -> str:
@@ -144,9 +144,7 @@ def _record_backup_time(directory: Path) -> None:
         backup_times.record_backup(directory)
     except OSError as error:
         problem = f"{directory} cannot be written: {error.strerror}"
-        print(
-            f"dbaccessor: the backup succeeded, but will not appear in the metrics because {problem}", file=sys.stderr
-        )
+        standard_output.warn(f"dbaccessor: the backup succeeded, but will not appear in the metrics because {problem}")
 
 
 def _create_backup(directory: Path, file: Path, only: str | None = None) -> Manifest:

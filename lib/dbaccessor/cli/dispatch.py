@@ -6,7 +6,6 @@ import argparse
 import os
 import select
 import signal
-import sys
 from pathlib import Path
 
 from dbaccessor import dbapi, errors
@@ -17,6 +16,7 @@ from dbaccessor.standalone import paths
 from dbaccessor.status import without_node_ids
 from dbaccessor.support import temporary_files
 from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import standard_output
 from dbaccessor.support.text.reader import Unreadable
 
 _FAILED = 1
@@ -28,7 +28,7 @@ def run(options: argparse.Namespace) -> int:
     try:
         with interrupts.reported():
             status = _execute(options)
-            print(end="", flush=True)
+            standard_output.flush()
             return status
     except BrokenPipeError as error:
         if options.command not in ("status", "sql", "recover") or not _has_lost_reader():
@@ -44,7 +44,7 @@ def run(options: argparse.Namespace) -> int:
         return _fail(error, _NOT_RUNNING)
     except (errors.DbAccessorError, dbapi.Error, BadArchive, OSError) as error:
         return _fail(error, _FAILED)
-    except (interrupts.Interrupted, Unreadable) as error:
+    except (interrupts.Interrupted, Unreadable, standard_output.Unprintable) as error:
         return _fail(error, _FAILED)
 
 
@@ -56,7 +56,7 @@ def _has_lost_reader() -> bool:
 
 
 def _fail(error: object, status: int) -> int:
-    print(f"dbaccessor: {plain(str(error))}", file=sys.stderr)
+    standard_output.warn(f"dbaccessor: {plain(str(error))}")
     return status
 
 
@@ -87,11 +87,12 @@ def _execute(options: argparse.Namespace) -> int:
         case "export":
             backups.export(directory, options.file, options.database)
         case "cancel-import":
-            print(imports.cancel(directory, options.database))
+            standard_output.print_line(imports.cancel(directory, options.database))
         case "restore":
-            print(restores.restore(directory, options.file, _target(options)))
+            standard_output.print_lines(restores.restore(directory, options.file, _target(options)))
         case _:
-            print(imports.import_file(directory, options.file, options.database, options.cluster, _target(options)))
+            summary = imports.import_file(directory, options.file, options.database, options.cluster, _target(options))
+            standard_output.print_lines(summary)
     return 0
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-
 from dbaccessor import errors
 from dbaccessor.cli import grammar, interrupts, readiness
 from dbaccessor.standalone import paths
@@ -12,11 +10,11 @@ from dbaccessor.support.text import standard_output
 
 
 def main(arguments: list[str] | None = None) -> int:
-    standard_output.use_utf8()
+    standard_output.set_up()
     try:
         return _run(arguments)
     except errors.Refused as error:
-        print(f"dbaccessor: {plain(str(error))}", file=sys.stderr)
+        standard_output.warn(f"dbaccessor: {plain(str(error))}")
         return 1
 
 
@@ -26,14 +24,14 @@ def _run(arguments: list[str] | None) -> int:
     if problem := grammar.place_positionals(options, rest):
         parser.error(problem)
     if not options.directory:
-        print(f"dbaccessor: specify the member's state directory, or set {grammar.DIRECTORY_VARIABLE}", file=sys.stderr)
+        standard_output.warn(f"dbaccessor: specify the member's state directory, or set {grammar.DIRECTORY_VARIABLE}")
         return 1
     if options.command == "ready":
         try:
             with interrupts.reported():
                 return readiness.check(paths.directory(options.directory, "the state directory"))
         except interrupts.Interrupted as error:
-            print(f"dbaccessor: {error}", file=sys.stderr)
+            standard_output.warn(f"dbaccessor: {error}")
             return 1
     from dbaccessor.cli import dispatch  # This loads the whole package, which `ready` does not need.
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from dbaccessor import __version__
 from dbaccessor.standalone import DEFAULT_DATABASE, paths
-from dbaccessor.support.text import spelling
+from dbaccessor.support.text import spelling, standard_output
 
 DIRECTORY_VARIABLE: Final = "DBACCESSOR_DIRECTORY"
 # The positional arguments that may follow the directory, in their order.
@@ -45,7 +45,7 @@ SERVE_OPTIONS: Final[dict[str, tuple[type, str]]] = {
 
 
 def make_parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
+    parser = standard_output.ArgumentParser(
         prog="dbaccessor",
         description="Run and manage the members of a replicated SQLite cluster. Use it on a member's machine.",
     )

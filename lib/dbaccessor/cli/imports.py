@@ -31,14 +31,14 @@ _LEADER_SECONDS: Final = 10.0
 _REPEAT: Final = "repeat the command, which is safe even if the import has completed"
 
 
-def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: restores.Target) -> str:
+def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: restores.Target) -> list[str]:
     """Import the file and return a summary. Only the options decide whether existing data may be replaced."""
     namespaces.check_name(database)
     _check_file(file)
     wants_to_replace = cluster or target != restores.Target(member=None, put_aside=False, force=False)
     if not wants_to_replace and force_new_cluster.configuration_of(directory):
         if directory_lock.is_owned(directory):
-            return _add(directory, file, database)
+            return [_add(directory, file, database)]
         if any((directory / reading.DATA).glob("*")):
             raise errors.Refused(
                 f"{directory} already contains data, and its member is not running: to add the file as a new database,"

@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import sys
+import json
 import time
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from dbaccessor.cli import directory_facts, status_view, table
+from dbaccessor.cli import directory_facts, status_view
 from dbaccessor.standalone import member_client, sockets
 from dbaccessor.state import directory_lock, status_socket
 from dbaccessor.status import Status
 from dbaccessor.support import decoding
 from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import standard_output
 
 _NOT_RUNNING = 5
 _WATCH_SECONDS = 1.0
@@ -29,14 +30,15 @@ def show(directory: Path, *, as_json: bool, verbose: bool) -> int:
         directory_facts.add_to(document, directory)
         status = decoding.convert(document, Status)
     except (OSError, msgspec.DecodeError) as error:
-        print(plain(f"dbaccessor: {why_no_answer(directory, error)}"), file=sys.stderr)
+        standard_output.warn(plain(f"dbaccessor: {why_no_answer(directory, error)}"))
         return _NOT_RUNNING
     if as_json:
-        print(msgspec.json.encode(document).decode())
+        standard_output.print_json(json.dumps(document, separators=(",", ":")))
     else:
-        table.print_lines(status_view.lines(status, datetime.datetime.now(datetime.UTC), verbose, status_view.MEMBER))
+        lines = status_view.lines(status, datetime.datetime.now(datetime.UTC), verbose, status_view.MEMBER)
+        standard_output.print_lines(line.plain for line in lines)
         for folder in document["aside"]:
-            print(plain(f"old data, not in use: {folder['path']} ({folder['bytes'] / 2**20:.1f} MiB)"))
+            standard_output.print_line(f"old data, not in use: {folder['path']} ({folder['bytes'] / 2**20:.1f} MiB)")
     return status_view.NO_QUORUM if status.cluster is None else status_view.exit_code(status)
 
 
@@ -45,10 +47,10 @@ def watch(directory: Path, *, as_json: bool, verbose: bool) -> int:
     with contextlib.suppress(KeyboardInterrupt):
         while True:
             if not as_json:
-                print("\x1b[H\x1b[J" if sys.stdout.isatty() else "\n", end="")
-                print(f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M:%S} UTC")
+                standard_output.clear_screen()
+                standard_output.print_line(f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M:%S} UTC")
             show(directory, as_json=as_json, verbose=verbose)
-            sys.stdout.flush()
+            standard_output.flush()
             time.sleep(_WATCH_SECONDS)
     return 0
 

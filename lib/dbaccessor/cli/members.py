@@ -12,7 +12,7 @@ from dbaccessor.cli import interrupts, member_status
 from dbaccessor.member.policy import remedies
 from dbaccessor.standalone import command_socket, member_names
 from dbaccessor.standalone.command_socket import Request
-from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import standard_output
 
 COMMANDS: Final = tuple(remedies.JUJU_COMMANDS)
 
@@ -31,8 +31,7 @@ def execute(options: argparse.Namespace) -> None:
         text = command_socket.ask(directory, request)
     except OSError as error:
         raise NoMember(member_status.why_no_answer(directory, error)) from error
-    for line in text.splitlines():
-        print(plain(line, None))
+    standard_output.print_lines(text.splitlines())
 
 
 def _request(options: argparse.Namespace) -> Request:

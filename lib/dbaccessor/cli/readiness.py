@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 import msgspec
@@ -13,13 +12,14 @@ from dbaccessor.state import status_socket
 from dbaccessor.status import Status
 from dbaccessor.support import decoding
 from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import standard_output
 
 
 def check(directory: Path) -> int:
     """Return the exit status: 0 if the member is ready, or else 1, after printing the reason."""
     state = member_client.ask(directory) or _state_from_status(directory)
     if not state.is_ready:
-        print(plain(f"dbaccessor: not ready: {state.waits_for}"), file=sys.stderr)
+        standard_output.warn(plain(f"dbaccessor: not ready: {state.waits_for}"))
     return 0 if state.is_ready else 1
 
 

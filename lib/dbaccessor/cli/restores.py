@@ -14,7 +14,7 @@ from pathlib import Path
 from dbaccessor import conf, errors
 from dbaccessor.backup import pipes, progress, restoring, sqlite_files, target_member
 from dbaccessor.backup.recover import force_new_cluster
-from dbaccessor.cli import backups, interrupts, recovery, table
+from dbaccessor.cli import backups, interrupts, recovery
 from dbaccessor.client.aio import namespaces
 from dbaccessor.epoch import Epoch
 from dbaccessor.network.inquiry import Inquiry
@@ -23,7 +23,7 @@ from dbaccessor.standalone import member_names, settings
 from dbaccessor.standalone.program import supervisor
 from dbaccessor.state import reading
 from dbaccessor.support.sanitize import plain
-from dbaccessor.support.text import spelling
+from dbaccessor.support.text import spelling, standard_output
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class Target:
     partial: bool = False
 
 
-def restore(directory: Path, file: Path, target: Target) -> str:
+def restore(directory: Path, file: Path, target: Target) -> list[str]:
     with pipes.reading(file) as backup, progress.on_terminal("contacting the other members") as indicator:
         _prepare(directory)
         interrupts.describe(force_new_cluster.outcome_in(directory))
@@ -68,7 +68,7 @@ def restore(directory: Path, file: Path, target: Target) -> str:
         if name != namespaces.CONTROLLER
     ]
     next_step = f"start member {result.identity.controller_id} in {directory}, then start the others once it is running"
-    return "\n".join(filter(None, [*counts, *result.warnings, result.removal.warning, next_step]))
+    return list(filter(None, [*counts, *result.warnings, result.removal.warning, next_step]))
 
 
 def _refuse_removal(directory: Path, backup: Path, target: Target, member: str | None, inquiry: Inquiry) -> None:
@@ -92,7 +92,7 @@ def _refuse_removal(directory: Path, backup: Path, target: Target, member: str |
         )
 
 
-def replace_with_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> str:
+def replace_with_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> list[str]:
     configuration = force_new_cluster.configuration_of(directory)
     member = configuration.controller_id if configuration else target.member
     if member is None:
@@ -112,10 +112,10 @@ def recover(request: recovery.Request, *, apply: bool, as_json: bool) -> bool:
     """Run or preview a recovery, and print the report. Return False if no directory can be chosen."""
     result = recovery.apply(request, _take_over) if apply else recovery.plan(request)
     if as_json:
-        print(json.dumps(recovery.document(result), indent=2))
+        standard_output.print_json(json.dumps(recovery.document(result), indent=2))
     else:
         lines = recovery.lines(result, lambda: "start this member first, then the others")
-        table.print_lines(table.Line(line.plain) for line in lines)
+        standard_output.print_lines(line.plain for line in lines)
     return not result.plan.refusal
 
 

@@ -13,7 +13,8 @@ import msgspec
 from dbaccessor import errors
 from dbaccessor.cli import table
 from dbaccessor.sql import display, internal_tables, sql_script, tokens
-from dbaccessor.support.text import reader, spelling
+from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import reader, spelling, standard_output
 
 _PART_BYTES = 1 << 20
 _HELP = """\
@@ -57,8 +58,8 @@ class Backend(Protocol):
 
     def read(self, query: str) -> Result: ...
 
-    def print_result(self, document: object, lines: Iterable[str]) -> None:
-        """Print the document for a program, or the lines for a person."""
+    def print_result(self, document: object, lines: Iterable[str], *, is_data: bool = False) -> None:
+        """Print the document in a format for programs, or else the lines, which are escaped unless `is_data`."""
 
     def warn(self, sentence: str) -> None: ...
 
@@ -85,11 +86,11 @@ class _Stdin(io.RawIOBase):
         return self._part.readinto(buffer)
 
 
-def run_one(backend: Backend, text: str) -> None:
+def run_one(backend: Backend, text: str, *, is_interactive: bool = False) -> None:
     """Run one statement or dot-command. Raises Refused for an invalid dot-command, and the back end's failures."""
     if text.lstrip().startswith("."):
         word, _, argument = text.strip().rstrip(";").strip().partition(" ")
-        _run_command(backend, word, argument.strip())
+        _run_command(backend, word, argument.strip(), is_interactive)
     else:
         backend.execute(text)
 
@@ -127,28 +128,29 @@ def run_terminal(backend: Backend) -> None:
     """Prompt for statements and run them, until Ctrl-D. An error or Ctrl-C discards the rest of the typed input."""
     with contextlib.suppress(ImportError):
         import readline  # noqa: F401 -- importing it gives input() its history and keys.
-    print("End each statement with a semicolon. Type .help for help, and press Ctrl-D to exit.")
+    standard_output.print_line("End each statement with a semicolon. Type .help for help, and press Ctrl-D to exit.")
     splitter = sql_script.Splitter(backend.max_statement_characters)
     while True:
         try:
-            line = input("… " if splitter.pending else f"{backend.database}> ")
+            line = input("… " if splitter.pending else f"{plain(backend.database)}> ")
             for text in splitter.feed(line + "\n"):
-                run_one(backend, text)
+                run_one(backend, text, is_interactive=True)
             continue
         except EOFError:
-            print()
+            standard_output.print_line("")
             return
         except KeyboardInterrupt:
             if backend.may_write:
                 raise  # A write may have taken effect, so exit and let `interrupts` report the outcome.
-            print(flush=True)
+            standard_output.print_line("")
+            standard_output.flush()
             backend.warn("the statement was cancelled")
         except backend.failures as error:
             backend.warn(str(error))
         splitter = sql_script.Splitter(backend.max_statement_characters)
 
 
-def _run_command(backend: Backend, word: str, argument: str) -> None:
+def _run_command(backend: Backend, word: str, argument: str, is_interactive: bool) -> None:
     commands = backend.commands()
     match word:
         case ".quit" | ".exit":
@@ -162,7 +164,10 @@ def _run_command(backend: Backend, word: str, argument: str) -> None:
         case ".schema" | ".ddl":
             result = _query_schema(backend, "sql", argument, "ORDER BY rowid")
             script = "\n".join(f"{sql};" for (sql,) in result.rows)
-            backend.print_result(result, script.expandtabs().splitlines())
+            if is_interactive:
+                backend.print_result(result, script.expandtabs().splitlines())
+            else:
+                backend.print_result(result, script.split("\n") if script else [], is_data=True)
         case _ if word in commands:
             commands[word].run(argument)
         case _:

@@ -19,6 +19,7 @@ from dbaccessor.sql import display, statements
 from dbaccessor.sql.statements import Kind
 from dbaccessor.standalone import member_client, paths
 from dbaccessor.support.sanitize import plain
+from dbaccessor.support.text import standard_output
 from dbaccessor.support.text.reader import Unreadable
 
 _MAX_STATEMENT_CHARACTERS = 256 << 20
@@ -39,7 +40,7 @@ class Shell:
     """
 
     max_statement_characters: ClassVar[int] = _MAX_STATEMENT_CHARACTERS
-    failures: ClassVar[tuple[type[Exception], ...]] = (errors.DbAccessorError, dbapi.Error)
+    failures: ClassVar[tuple[type[Exception], ...]] = (errors.DbAccessorError, dbapi.Error, standard_output.Unprintable)
 
     def __init__(self, directory: Path, database: str, *, may_write: bool, as_json: bool) -> None:
         if not paths.has_member(directory):
@@ -95,11 +96,11 @@ class Shell:
     def _note_batched(self, row_counts: list[int]) -> None:
         for count in row_counts:
             self._pending.popleft()
-            print(self._format_count(count))
+            self._print_count(count)
         self._note_progress(len(row_counts))
 
-    def _format_count(self, count: int) -> str:
-        return _as_json(_Result((), (), count)) if self._as_json else f"rows changed: {count}"
+    def _print_count(self, count: int) -> None:
+        self.print_result(_Result((), (), count), [f"rows changed: {count}"])
 
     def commands(self) -> Mapping[str, shell.Command]:
         return {}
@@ -118,7 +119,7 @@ class Shell:
         if result.columns or cursor.rowcount < 0:
             self.print_result(result, result.lines() if result.columns else [])
         else:
-            print(self._format_count(cursor.rowcount))
+            self._print_count(cursor.rowcount)
         self._note_progress(1)
 
     def _note_progress(self, statement_count: int) -> None:
@@ -131,18 +132,16 @@ class Shell:
     def read(self, query: str) -> shell.Result:
         return _fetch(self._connection.execute(query))
 
-    def print_result(self, document: object, lines: Iterable[str]) -> None:
+    def print_result(self, document: object, lines: Iterable[str], *, is_data: bool = False) -> None:
         if self._as_json:
-            print(_as_json(document))
+            standard_output.print_json(json.dumps(msgspec.to_builtins(document)))
+        elif is_data:
+            standard_output.print_data(lines)
         else:
-            sys.stdout.writelines(f"{plain(line, None)}\n" for line in lines)
+            standard_output.print_lines(lines)
 
     def warn(self, sentence: str) -> None:
-        print(plain(sentence), file=sys.stderr)
-
-
-def _as_json(document: object) -> str:
-    return json.dumps(msgspec.to_builtins(document))
+        standard_output.warn(plain(sentence))
 
 
 def _fetch(cursor: dbapi.Cursor) -> _Result:

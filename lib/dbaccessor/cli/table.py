@@ -1,4 +1,4 @@
-"""Formats and prints lines and tables. Control characters are escaped to prevent terminal injection."""
+"""Formats lines and tables. Control characters are escaped to prevent terminal injection."""
 
 from __future__ import annotations
 
@@ -25,8 +25,3 @@ def columns(head: Sequence[str], rows: Iterable[Sequence[str]]) -> Iterator[str]
     widths = [min(max(map(len, map(operator.itemgetter(i), table))), _MAX_PADDING) for i in range(len(head))]
     layout = "  ".join(f"{{:{width or ''}}}" for width in widths)
     return (layout.format(*row).rstrip() for row in table)
-
-
-def print_lines(lines: Iterable[Line]) -> None:
-    for line in lines:
-        print(plain(line.plain, None))

@@ -183,10 +183,10 @@ def test_authority_that_every_user_can_access_is_refused(tmp_path, directory_mod
         file = Path(name, authority.FILE_NAME)
         file.chmod(mode)
         file.parent.chmod(directory_mode)
-        (link := tmp_path / "link").symlink_to(file)
+        (link := tmp_path / "my link").symlink_to(file)
 
         if is_refused:
-            with pytest.raises(authority.NotDone, match=with_facts("every user", f"chmod o= {link}")):
+            with pytest.raises(authority.NotDone, match=with_facts("every user", f"chmod o= '{link}'")):
                 authority.sign(link, "0", tmp_path / "member")
         else:
             authority.sign(link, "0", tmp_path / "member")

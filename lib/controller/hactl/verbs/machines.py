@@ -105,7 +105,7 @@ def enrol_machine(
       (umask 077; hactl enrol-machine 3 > agent.conf)
     """
     response = control_client.post(context.obj, "/machines/enrol", {"number": number, "model": model}, dict[str, str])
-    typer.echo(response["agent-conf"], nl=False)
+    output.print_data(response["agent-conf"].removesuffix("\n").split("\n"))
 
 
 def remove_machine(
@@ -167,10 +167,11 @@ def controller_config(
         if key and key not in settings:
             raise Failure(f"there is no setting {key}; valid settings: {', '.join(settings)}")
         settings = {k: v for k, v in settings.items() if key in ("", k)}
-    lines = (
-        () if separator else settings[key].splitlines() or [""] if key else columns(("KEY", "VALUE"), settings.items())
-    )
-    output.print_result(format, {"settings": settings}, lines)
+    if key and not separator and format is Format.TEXT:
+        output.print_data(settings[key].removesuffix("\n").split("\n"))
+    else:
+        lines = () if separator else columns(("KEY", "VALUE"), settings.items())
+        output.print_result(format, {"settings": settings}, lines)
 
 
 def _post(state_dir: Path, target: str, document: dict[str, Any]) -> tuple[Machine, ...]:

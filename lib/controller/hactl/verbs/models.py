@@ -62,7 +62,7 @@ def destroy_model(
       hactl destroy-model staging
       hactl destroy-model --yes --no-wait staging
     """
-    if not yes and not typer.confirm(f"Destroy model {model} and everything in it?", err=True):
+    if not yes and not output.confirm(f"Destroy model {model} and everything in it?"):
         raise Failure("nothing was changed")
     dying = _request_destruction(context.obj, model)
     if not wait:

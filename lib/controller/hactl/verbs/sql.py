@@ -22,15 +22,15 @@ from dbaccessor.cli import shell as loop
 from dbaccessor.cli import status_view
 from dbaccessor.sql import display, time_zone
 from dbaccessor.support.sanitize import plain
-from dbaccessor.support.text import reader
+from dbaccessor.support.text import reader, standard_output
 
 # hactl waits this much longer than the request's deadline, because the response may still be in transit.
 _GRACE_SECONDS = 5.0
 _MAX_STATEMENT_CHARACTERS = 4 << 20  # control.socket rejects larger requests.
 _TERMINAL_ROWS = 1000
 _MAX_ROWS = 100_000  # controllerd returns no more.
-# A spreadsheet treats a cell that starts with one of these as a formula. A leading apostrophe keeps it as text.
-_FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r", "\n", "'")
+# A spreadsheet evaluates a cell that starts with one of these.
+_FORMULA_PREFIXES = ("=", "+", "-", "@")
 
 
 class SqlFormat(enum.StrEnum):
@@ -60,7 +60,7 @@ class Shell:
     """
 
     max_statement_characters: ClassVar[int] = _MAX_STATEMENT_CHARACTERS
-    failures: ClassVar[tuple[type[Exception], ...]] = (errors.Refused, Failure)
+    failures: ClassVar[tuple[type[Exception], ...]] = (errors.Refused, Failure, standard_output.Unprintable)
 
     state_dir: Path
     database: str
@@ -95,18 +95,14 @@ class Shell:
         """Run one statement in a transaction that is committed only with `apply`. Raises Failure."""
         return self._ask("POST", "/sql/write", self._request(statement) | {"apply": apply}, Outcome, changes=apply)
 
-    def print_result(self, document: object, lines: Iterable[str]) -> None:
+    def print_result(self, document: object, lines: Iterable[str], *, is_data: bool = False) -> None:
         if self.format is SqlFormat.JSON:
             output.print_json(document, self.indent)
             return
         if self.format is SqlFormat.CSV and isinstance(document, Answer):
-            for line in csv(document):
-                sys.stdout.write(f"{plain(line, None) if sys.stdout.isatty() else line}\r\n")
-            if count := sum(_looks_like_formula(value) for row in document.rows for value in row):
-                output.warn(
-                    f"an apostrophe was added to {count} of the strings, so that a spreadsheet reads them as text; for"
-                    " the exact values, use --format json"
-                )
+            output.print_data(csv(document), ending="\r\n")
+        elif is_data:
+            output.print_data(lines)
         else:
             output.print_result(Format.TEXT, document, lines)
         if isinstance(document, Answer) and document.truncated:
@@ -205,7 +201,7 @@ def _write(shell: Shell, statement: str, yes: bool) -> None:
     preview = shell.write(statement, apply=False)
     effect = _describe_effect(preview)
     output.warn(f"in {shell.database}, as one transaction on the leader, this changes {effect}: {statement.strip()}")
-    if not yes and not (sys.stdin.isatty() and typer.confirm("commit this change?", err=True)):
+    if not yes and not (sys.stdin.isatty() and output.confirm("commit this change?")):
         raise Failure("nothing was changed: add --yes to commit the change")
     outcome = shell.write(statement, apply=True)
     document = {"rows-affected": outcome.rows_affected, **({"schema": True} if outcome.schema else {})}
@@ -224,7 +220,10 @@ def _format_row_count(outcome: Outcome) -> str:
 
 
 def csv(answer: Answer) -> Iterator[str]:
-    """Yield RFC 4180 records. Only strings are quoted, so 7 differs from "7", and NULL from ""."""
+    """Yield RFC 4180 records. Only strings are quoted, so 7 differs from "7", and NULL from "".
+
+    Raises Failure for a string that a spreadsheet would run.
+    """
     for row in (answer.columns, *answer.rows):
         yield ",".join(map(_format_csv_field, row))
 
@@ -232,11 +231,17 @@ def csv(answer: Answer) -> Iterator[str]:
 def _format_csv_field(value: object) -> str:
     if not isinstance(value, str):
         return "" if value is None else display.as_text(value)
-    return '"{}"'.format((f"'{value}" if _looks_like_formula(value) else value).replace('"', '""'))
+    if _is_formula(value):
+        raise Failure(
+            f"a spreadsheet would run the string {plain(value, 40)} as a formula: use --format json, or prefix it with"
+            " an apostrophe in the query, as in '''' || name"
+        )
+    return '"{}"'.format(value.replace('"', '""'))
 
 
-def _looks_like_formula(value: object) -> bool:
-    return isinstance(value, str) and any(text.startswith(_FORMULA_PREFIXES) for text in (value, value.lstrip()))
+def _is_formula(text: str) -> bool:
+    """Without a letter, as in a phone number, a formula cannot name a function, a cell or a program."""
+    return text.lstrip().startswith(_FORMULA_PREFIXES) and any(map(str.isalpha, text))
 
 
 def _check_text(text: str) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import sys
 import time
 from pathlib import Path
 from typing import Annotated
@@ -20,6 +19,7 @@ from controller.hactl.verbs import client
 from controller.unit import control_client
 from controller.unit.failure import UNREACHABLE, Failure
 from dbaccessor.cli import status_view
+from dbaccessor.support.text import standard_output
 
 _WATCH_SECONDS = 1.0
 
@@ -107,7 +107,7 @@ def _refresh(state_dir: Path, controller: str, format: Format, verbose: bool) ->
             raise
         body = error
     if format is Format.TEXT:
-        typer.echo("\x1b[H\x1b[J" if sys.stdout.isatty() else "\n", nl=False)
+        standard_output.clear_screen()
         output.print_lines(f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M:%S} UTC")
     if isinstance(body, bytes):
         _show(body, format, verbose, indent=0)

@@ -74,7 +74,7 @@ def _print(issued: _Registration, format: Format) -> None:
         f"this string can be used once, to set the password for {issued.user} within {hours} hours: protect it "
         "like a password"
     )
-    output.print_lines(issued.registration)
+    output.print_data([issued.registration])
 
 
 def disable_user(context: typer.Context, user: _User, format: FormatOption = Format.TEXT) -> None:

@@ -14,6 +14,7 @@ import errno
 import functools
 import logging
 import os
+import shlex
 import ssl
 import stat
 import threading
@@ -190,7 +191,8 @@ class Keyring:
             try:
                 with path.open("rb") as file:
                     if name == cert_files.KEY and stat.S_IMODE(os.fstat(file.fileno()).st_mode) & 0o077:
-                        raise BadCredentials(f"{path} is accessible to users other than its owner", f"chmod 600 {path}")
+                        remedy = shlex.join(["chmod", "600", str(path)])
+                        raise BadCredentials(f"{path} is accessible to users other than its owner", remedy)
                     contents[name] = pem.clean(reader.decode(file.read(reader.MAX_BYTES + 1), str(path))).encode()
             except FileNotFoundError:
                 continue

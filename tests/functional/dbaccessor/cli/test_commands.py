@@ -105,6 +105,20 @@ def test_sql_lists_and_defines_only_the_users_objects(run, directory):
     assert "no table or view matches i" in run("sql", directory, ".tables i", status=1)
 
 
+def test_sql_prints_the_exact_schema(run, directory):
+    table = "CREATE TABLE t (\n\ta DEFAULT '\r\n10\N{NO-BREAK SPACE}€\N{LINE SEPARATOR}');"
+    run("sql", directory, "--write", table)
+
+    assert run("sql", directory, ".schema t") == f"{table}\n"
+
+
+def test_import_escapes_the_name_of_the_file(run, directory, tmp_path):
+    with contextlib.closing(sqlite3.connect(file := tmp_path / "a\x1b[31m\n.db")) as db:
+        db.execute("CREATE TABLE t (a)")
+
+    assert r"a\x1b[31m\n.db" in run("import", directory, file, "--database", "escaped")
+
+
 @pytest.fixture
 def type_lines(monkeypatch):
     """Type these lines on a terminal, then Ctrl-D. An exception among them is raised instead."""

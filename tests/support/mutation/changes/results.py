@@ -31,4 +31,10 @@ CHANGES = (
         "WireConnection.update_session",
         f"{_TESTS}/test_time_zones.py::test_schema_uses_the_zone_of_each_write",
     ),
+    Change(
+        "a terminal changes the values of an export",
+        "dbaccessor.support.text.standard_output:_is_terminal",
+        "lambda: False",
+        "tests/unit/controller/hactl/test_sql.py::test_csv_on_a_terminal_is_exact_or_fails",
+    ),
 )

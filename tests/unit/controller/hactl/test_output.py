@@ -7,8 +7,10 @@ import json
 import sys
 
 import pytest
+from typer.testing import CliRunner
 
 from controller.hactl import output
+from controller.hactl.app import app
 from dbaccessor.cli.table import Line
 from dbaccessor.support.text import standard_output
 
@@ -26,6 +28,21 @@ def test_every_way_to_print_escapes_control_characters(capsys: pytest.CaptureFix
     assert err.splitlines() == [f"hactl: {line}"]
 
 
+def test_usage_error_escapes_the_argument():
+    result = CliRunner().invoke(app, ["models", "a\x9b2J"])
+
+    assert result.exit_code == 2
+    assert r"a\x9b2J" in result.output
+
+
+def test_single_setting_is_printed_exactly(monkeypatch):
+    value = "a\N{NO-BREAK SPACE}b\r\nc\n"
+    response = json.dumps({"settings": {"local-provider-ca": value}}).encode()
+    monkeypatch.setattr("controller.unit.unix_http.request", lambda *_, **__: (200, response))
+
+    assert CliRunner().invoke(app, ["controller-config", "local-provider-ca"]).stdout_bytes == value.encode()
+
+
 def test_json_keeps_the_text_and_is_printable(capsys: pytest.CaptureFixture[str]):
     output.print_json({"name": HOSTILE + "\U000e0001"})
 
@@ -36,7 +53,7 @@ def test_json_keeps_the_text_and_is_printable(capsys: pytest.CaptureFixture[str]
 
 def test_output_is_utf8_in_any_locale(monkeypatch):
     monkeypatch.setattr(sys, "stdout", stdout := io.TextIOWrapper(io.BytesIO(), "latin-1", write_through=True))
-    standard_output.use_utf8()
+    standard_output.set_up()
 
     output.print_lines("é表")
     output.show([Line("é表")])

@@ -16,31 +16,46 @@ from controller.controllerd.control import database_routes
 from controller.hactl.app import app
 from controller.hactl.verbs import sql
 from controller.hactl.verbs.sql import Answer
+from controller.unit.failure import Failure
 from dbaccessor import errors
 from dbaccessor.cli import shell
 from fakes.sqlite_database import SqliteDatabase
+from message_facts import with_facts
 from samples.statuses import typed
 
 
-def test_csv_distinguishes_strings_from_numbers_nulls_and_formulas():
-    rows = ((7, "7"), (None, ""), (-1.5, 'a "b",\nc'), ({"blob": "00"}, "=1+1"), (" @x", "'y"))
+def test_csv_keeps_strings_exact_and_distinguishes_them_from_numbers_and_nulls():
+    rows = ((7, "7"), (None, ""), (-1.5, 'a "b",\nc'), ({"blob": "00"}, "+44 (20) 7"), ("\tx", "'y"))
 
-    assert list(sql.csv(Answer(("n", "-t"), rows))) == [
-        '"n","\'-t"',
+    assert list(sql.csv(Answer(("n", "-1"), rows))) == [
+        '"n","-1"',
         '7,"7"',
         ',""',
         '-1.5,"a ""b"",\nc"',
-        "x'00',\"'=1+1\"",
-        '"\' @x","\'\'y"',
+        "x'00',\"+44 (20) 7\"",
+        '"\tx","\'y"',
     ]
 
 
-def test_csv_reports_how_many_strings_it_has_prefixed(capsys):
+@pytest.mark.parametrize("formula", ["=A1", " @SUM(1)", "\t+cmd|x", "-1+f()"])
+def test_csv_with_a_formula_fails_before_any_output(capsys, formula):
     back_end = sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.CSV, None, 1.0, False)
 
-    back_end.print_result(Answer(("phone",), (("+44 20",), ("020",), (-5,))), ())
+    with pytest.raises(Failure, match=with_facts("formula", "--format json", "apostrophe")):
+        back_end.print_result(Answer(("name",), (("ann",), (formula,))), ())
 
-    assert "added to 1 of the strings" in capsys.readouterr().err
+    assert capsys.readouterr().out == ""
+
+
+def test_csv_on_a_terminal_is_exact_or_fails(capsys, monkeypatch):
+    back_end = sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.CSV, None, 1.0, False)
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+
+    back_end.print_result(Answer(("price",), (("10\N{NO-BREAK SPACE}€",),)), ())
+    with pytest.raises(back_end.failures, match="terminal"):
+        back_end.print_result(Answer(("address",), (("Main Street\nBerlin",),)), ())
+
+    assert capsys.readouterr().out == '"price"\n"10\N{NO-BREAK SPACE}€"\n'
 
 
 def test_one_long_cell_does_not_widen_every_row():

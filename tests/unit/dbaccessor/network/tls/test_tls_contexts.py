@@ -194,12 +194,13 @@ def test_any_string_can_be_a_controller_id(controller_id: str):
 
 def test_key_readable_by_others_is_refused_and_never_logged(authority, tmp_path, caplog):
     caplog.set_level(logging.DEBUG)
-    folder = authority.write(tmp_path / "0", "0")
+    folder = authority.write(tmp_path / "my shop", "0")
     text = (folder / "key.pem").read_text()
     (folder / "key.pem").chmod(0o640)
 
     with pytest.raises(BadCredentials, match=with_facts("key.pem", "accessible to users other than its owner")) as bad:
         Keyring(folder, "0").current()
+    assert bad.value.remedy == f"chmod 600 '{folder}/key.pem'"
     put(folder / "key.pem", text.replace("PRIVATE", "PRIVAT").encode())
     with pytest.raises(BadCredentials, match=r"key.pem does not contain a private key"):
         Keyring(folder, "0").current()
