@@ -29,6 +29,11 @@ resume-refresh:
     Allow this unit to restart with the new code. Use this when `pause-after-unit-refresh` is set and the unit's status
     shows that the refresh is paused.
   additionalProperties: false
+resume-copy:
+  description: |
+    Start the jobs, manifolds and provisioner of a cluster that was restored with `new-cluster=true`. They use the
+    settings, secrets and provider that are in the backup, unless you change those first.
+  additionalProperties: false
 accept-data-loss:
   description: |
     Continue with the empty cluster that was started after every unit with the data was removed. This clears the
@@ -150,7 +155,9 @@ restore-backup:
     new-cluster:
       type: boolean
       default: false
-      description: Restore the backup even if it came from another cluster, such as one that no longer exists.
+      description: |
+        Restore the backup even if it came from another cluster, such as one that no longer exists. Jobs, manifolds and
+        the provisioner are then paused until you run `resume-copy`.
     partial:
       type: boolean
       default: false

@@ -124,6 +124,7 @@ class ControllerCharm(ops.CharmBase):
         framework.observe(self.on.start_service_action, self._unit_actions.start_service)
         framework.observe(self.on.restore_backup_action, self._unit_actions.restore_backup)
         framework.observe(self.on.recover_cluster_action, self._unit_actions.recover_cluster)
+        framework.observe(self.on.resume_copy_action, self._unit_actions.resume_copy)
         framework.observe(self.on.accept_data_loss_action, self._unit_actions.accept_data_loss)
         self._user_actions = users.UserActions(self)
         framework.observe(self.on.list_users_action, self._user_actions.list_users)

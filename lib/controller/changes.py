@@ -11,6 +11,8 @@ from dbaccessor.client.aio.database import Transaction
 from dbaccessor.dqlite.protocol.results import Rows
 from dbaccessor.dqlite.protocol.wire import Parameters
 
+JOBS = "jobs"  # The installed jobs, and everything else that decides how they run.
+
 _BUMP = (
     "INSERT INTO change_counter (subject, count) VALUES (?, 1) ON CONFLICT (subject) DO UPDATE SET count = count + 1"
 )

@@ -10,6 +10,7 @@ from charmlibs import systemd
 
 import control_socket
 import db_cluster
+import hactl_process
 import hook_facts
 import paths
 import unit_status
@@ -189,6 +190,11 @@ class UnitActions(ops.Object):
             return data_repair.recover(self._unit, params.directories.split(), **switches, log=event.log)
 
         self._repair(event, params.apply, work)
+
+    def resume_copy(self, event: ops.ActionEvent) -> None:
+        with results.fail_on_error(event):
+            hactl_process.run(["controller-config"], ["paused-copy="], event.log)
+            event.set_results({"result": "jobs, manifolds and the provisioner are no longer paused"})
 
     def accept_data_loss(self, event: ops.ActionEvent) -> None:
         relation = self.model.get_relation(db_cluster.ENDPOINT)

@@ -31,11 +31,13 @@ def restore(
         raise Failure(f"{unit} has no file {file}: copy it to the unit with `juju scp`")
     switches = {"new-cluster": new_cluster, "partial": partial}
     arguments = ["restore", "--put-aside", "--force", *(f"--{flag}" for flag, enabled in switches.items() if enabled)]
+    resume = f"juju run {unit} resume-copy"
+    paused = {"paused": f"no job, manifold or provisioner runs until you run: {resume}"} if new_cluster else {}
     if apply:
         report = hactl_process.run(arguments, [file], log)
         count = len(report["rows"])
         summary = f"{file} was restored: {count} databases, {sum(report['rows'].values())} rows"
-        return {"done": summary, **_restore_notes(report), **_next_steps(unit)}
+        return {"done": summary, **_restore_notes(report), **paused, **_next_steps(unit)}
     plan = hactl_process.run([*arguments, "--dry-run"], [file], log)
     archive = plan["archive"]
     workers = ", ".join(plan.get("workers", ()))
@@ -45,6 +47,7 @@ def restore(
         "would-do": f"replace the data of all units with {len(archive['databases'])} databases from {file}",
         "lost": plan["lost"],
         **_restore_notes(plan),
+        **paused,
         "next": _format_apply_command(unit, "restore-backup", {**switches, "file": file}),
     }
 
@@ -75,6 +78,7 @@ def recover(
         "done" if apply else "would-do": f"continue with the data in {source}",
         "lost": "; ".join(losses) or "nothing, as far as this unit can tell",
         "not-compared": ", ".join(dict.fromkeys(map(name_of, report["not-given"]))),
+        "logins": report["logins"],
         "careful": hactl_process.with_parameters("; ".join(report["warnings"])),
     }
     params = {"salvage": salvage, "force": force, "from": " ".join(directories)}

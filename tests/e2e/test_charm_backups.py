@@ -107,3 +107,6 @@ def test_backups_survive_a_replacement_and_end_a_total_loss(client: Client, tmp_
     client.wait(lambda status: charm_run.has_voters(status, 1), 120, "an active unit")
     assert '"rows":[[1]]' in sql(client, "controller/2", "--format", "json", "SELECT n FROM story")
     assert charm_run.hactl(client, "controller/2", "status").returncode == 0
+    client.wait(lambda status: "resume-copy" in str(status), 60, "the status says that the copy is paused")
+    run(client, "controller/2", "resume-copy")
+    client.wait(lambda status: "resume-copy" not in str(status), 60, "the copy is resumed")

@@ -1,7 +1,8 @@
 """Decides which plugin packages may run their manifolds in this process.
 
 A process cannot unload code, and its restart may be delayed. A package therefore runs only while the database shows
-that its wheels are installed (or on trial here), and that it has not crashed the controllers too often.
+that its wheels are installed (or on trial here), that it has not crashed the controllers too often, and that the
+cluster is not a paused copy.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from collections.abc import Callable, Collection
 from importlib import metadata
 from typing import Any, TypeVar, cast
 
+from controller.domain import paused_copy
 from controller.domain.models.service import Models
 from controller.engine import Missing
 from controller.node import Databases
@@ -51,6 +53,7 @@ class Admission(Poller):
         self._crashes = crashes.Crashes(folder.path, folder.loaded)
         self._packages: dict[str, _Package] = {}
         self._rollout = Rollout()
+        self._is_paused_copy = True
 
     def prepare(self) -> None:
         """Examine the previous process's crash dump, if any, and arrange to record a crash of this process."""
@@ -80,10 +83,18 @@ class Admission(Poller):
     async def follow(self, store: RolloutStore) -> None:
         """Follow the rollout until cancelled."""
         self._store = store
-        if self._dependencies:
-            await self.run()
+        try:
+            if self._dependencies:
+                await self.run()
+        finally:
+            # The next database may hold restored data, so nothing starts until it has been read.
+            self._is_paused_copy = True
+            for package in self._packages.values():
+                if package.patcher is not None:
+                    package.fresh_until = -math.inf
 
     async def poll(self) -> bool:
+        self._is_paused_copy = self._is_paused_copy and await self._store.is_paused_copy()
         rollout = await self._store.read()
         if self._folder.trial is None and rollout.installed.digest == self._folder.loaded:
             self._folder.wheels = rollout.installed.wheels  # 0.3.0 did not record them.
@@ -112,6 +123,7 @@ class Admission(Poller):
             package.fresh_until = fresh_until
             package.is_crashing = name in crashing - outdated
             refusal = "this version is not the installed one" if name in outdated else package.switched_off
+            refusal = paused_copy.REASON if self._is_paused_copy else refusal
             if refusal not in (None, package.refusal):
                 log.warning("not running the manifolds of %s: %s", name, refusal)
             if has_due_patches := bool(package.patcher.waiting) and self._is_settled():

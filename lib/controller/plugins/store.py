@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from controller.domain import paused_copy
 from controller.plugins.rollout import Progress, Rollout, Wheel
 from controller.plugins.wheel_table import WHEEL_SECONDS, WheelTable
 from controller.transactor import Transactor, run_idempotent
@@ -35,6 +36,9 @@ class RolloutStore:
 
     async def read(self) -> Rollout:
         return await self._database.run(_read, read_only=True)
+
+    async def is_paused_copy(self) -> bool:
+        return await self._database.run(paused_copy.is_paused, read_only=True)
 
     async def change(self, change: Callable[[Rollout], Rollout], new: Mapping[Wheel, bytes] = {}) -> Rollout:
         """Apply an idempotent change. Store the `new` wheels, and delete those that the result no longer references."""

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 import msgspec
 
+from controller.domain import paused_copy
 from controller.domain.models.model import ALIVE
 from controller.domain.models.service import Models
 from controller.engine import Engine, Manifold, lend
@@ -332,6 +333,10 @@ class JobManager:
         self._overdue.observe(could_start, now=now, monotonic=time.monotonic())
 
     def _update_unit_status(self) -> None:
+        if self.mirror.catalogue.is_paused_copy:
+            # After a disaster, the copy is the real cluster, and its waiting jobs must raise an alert.
+            self.problem, self.note = (paused_copy.REASON, None) if self._jobs else (None, paused_copy.REASON)
+            return
         self.problem = _summarize(list(self._find_problems(time.time())))
         unused_settings = list(settings.unused(self.mirror.catalogue, self.charm)) if self._jobs else []
         self.note = plain(unused_settings[0], _MAX_STATUS_CHARACTERS) if unused_settings else None

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from controller.domain import paused_copy
 from controller.jobs import redactor
 from controller.jobs.definition import Definition, Setting
 from controller.scheduler import settings
@@ -49,6 +50,8 @@ class Obstacle:
 
 def make_setup(name: str, catalogue: Catalogue, charm: CharmSettings, unpacker: Unpacker) -> Setup | Obstacle:
     """Return the setup of an installed job, unless a setting is missing or wrong, or its wheels are not unpacked."""
+    if catalogue.is_paused_copy:
+        return Obstacle(paused_copy.REASON)
     package = catalogue.package_of(name)
     definition = package.definitions[name]
     provided = settings.given(name, definition, catalogue, charm)

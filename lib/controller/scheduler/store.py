@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from controller import changes
+from controller.domain import paused_copy
 from controller.domain.models import store as model_store
 from controller.jobs.definition import Definition
 from controller.plugins.rollout import Release, Wheel
@@ -28,8 +29,6 @@ WHEELS: Final = WheelTable("controller_job_wheel", remedy="remove and reinstall 
 # This limits the wheels of all jobs together, because every Raft snapshot and every backup contains them.
 MAX_BYTES = 128 << 20
 
-# The change counter that increases whenever a package or a setting changes.
-_SUBJECT: Final = "jobs"
 # A removed package keeps its row, without a state, so that a retry of the removal can be recognized.
 _PACKAGES: Final = "SELECT state FROM controller_job_package WHERE state IS NOT NULL ORDER BY name"
 
@@ -54,12 +53,13 @@ class Package(msgspec.Struct, frozen=True, rename="kebab"):
 class Catalogue(msgspec.Struct, frozen=True):
     """All installed packages, and the settings from `hactl job-config`, by the job's name and the setting's key.
 
-    `revision` rises with every change of a package or a setting.
+    `revision` rises with every change of a package or a setting. No job runs in a paused copy of a cluster.
     """
 
     revision: int = 0
     packages: tuple[Package, ...] = ()
     settings: dict[str, dict[str, str]] = {}
+    is_paused_copy: bool = False
 
     def __repr__(self) -> str:
         return f"Catalogue(revision={self.revision}, …)"  # Settings may be secrets.
@@ -97,7 +97,7 @@ NO_RECORD: Final = StoredRecord(change_number=0, record=Record())
 
 async def revision(tx: Transaction) -> int:
     """Return the catalogue's current revision, without reading the catalogue."""
-    return await changes.count(tx.query, _SUBJECT)
+    return await changes.count(tx.query, changes.JOBS)
 
 
 async def catalogue(tx: Transaction) -> Catalogue:
@@ -105,7 +105,7 @@ async def catalogue(tx: Transaction) -> Catalogue:
     for job, name, value in await tx.query("SELECT job, name, value FROM controller_job_setting"):
         settings.setdefault(job, {})[name] = value
     packages = tuple(decoding.from_json(state, Package) for (state,) in await tx.query(_PACKAGES))
-    return Catalogue(revision=await revision(tx), packages=packages, settings=settings)
+    return Catalogue(await revision(tx), packages, settings, await paused_copy.is_paused(tx))
 
 
 async def put_setting(tx: Transaction, job: str, name: str, value: str) -> None:
@@ -113,7 +113,7 @@ async def put_setting(tx: Transaction, job: str, name: str, value: str) -> None:
     await tx.execute("DELETE FROM controller_job_setting WHERE job = ? AND name = ?", (job, name))
     if value:
         await tx.execute("INSERT INTO controller_job_setting VALUES (?, ?, ?)", (job, name, value))
-    await changes.bump(tx, _SUBJECT)
+    await changes.bump(tx, changes.JOBS)
 
 
 async def put_packages(
@@ -132,7 +132,7 @@ async def put_packages(
     if contents and sum(wheel.size for wheel in wheels) > MAX_BYTES:
         raise errors.Refused(f"the wheels of all jobs would exceed {MAX_BYTES >> 20} MiB: remove a package")
     await WHEELS.update(tx, contents, keep=wheels)
-    await changes.bump(tx, _SUBJECT)
+    await changes.bump(tx, changes.JOBS)
 
 
 def _refuse_duplicate_jobs(packages: Collection[Package]) -> None:

@@ -30,6 +30,7 @@ from dbaccessor.support import decoding, tar_reader
 
 SCHEMA = 1
 PAGE_BYTES = 4096  # The only page size that libdqlite supports.
+PAUSED_COPY = "paused-copy"  # The key in the controller_config table that marks data restored as a new cluster.
 _HAS_ENGINE = (Path(__file__).parents[1] / "dqlite" / "libdqlite.so.0").exists()
 _MANIFEST = "manifest.json"
 _CHECKSUM = "manifest.json.sha256"

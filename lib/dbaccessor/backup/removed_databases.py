@@ -55,14 +55,24 @@ def left_out(manifest: Manifest) -> str | None:
 
 def listed_in(data_dir: Path) -> tuple[str, ...] | None:
     """Return the databases listed in a node's files, or None if the list cannot be read. The files are not modified."""
+    names = _read_column(data_dir, "SELECT namespace FROM namespace_list")
+    return None if names is None else (CONTROLLER, *names)
+
+
+def has_api_users(data_dir: Path) -> bool:
+    """Return whether a node's files have controllerd's table of users."""
+    return bool(_read_column(data_dir, "SELECT name FROM sqlite_schema WHERE name = 'api_user'"))
+
+
+def _read_column(data_dir: Path, sql: str) -> list[str] | None:
+    """Query the controller database in a node's files. Return None if it cannot be read."""
     with (
         contextlib.suppress(OSError, ValueError, sqlite3.Error, errors.DbAccessorError),
         archive.scratch_folder() as folder,
     ):
         if (file := log_content.write_newest(data_dir, Path(folder), CONTROLLER).get(CONTROLLER)) is not None:
             with contextlib.closing(archive.open_database(file)) as controller:
-                rows = controller.execute("SELECT namespace FROM namespace_list").fetchall()
-            return (CONTROLLER, *(str(name) for (name,) in rows))
+                return [str(value) for (value,) in controller.execute(sql)]
     return None
 
 

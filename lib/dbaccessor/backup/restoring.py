@@ -6,12 +6,14 @@ import dataclasses
 import hashlib
 import uuid
 from collections.abc import Callable, Collection, Iterable
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
 
 from dbaccessor.backup import (
+    amendments,
     archive,
     checking,
     database_list,
@@ -20,13 +22,12 @@ from dbaccessor.backup import (
     source_check,
     sqlite_files,
 )
-from dbaccessor.backup.archive import Manifest
+from dbaccessor.backup.archive import PAUSED_COPY, Manifest
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import comparison, force_new_cluster
 from dbaccessor.backup.recover.force_new_cluster import CannotRecover, Target
 from dbaccessor.backup.removed_databases import Removal
 from dbaccessor.client.aio.namespaces import CONTROLLER
-from dbaccessor.dqlite import local_node, node
 from dbaccessor.dqlite.raft import new_log
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.modes import Rule
@@ -90,6 +91,8 @@ def restore(
         shown.set("checking the backup")
         content = checking.unpack(file, target.store.make_unpacked())
         adjust(content)
+        if new_cluster:
+            _mark_as_paused_copy(content.databases.get(CONTROLLER))
         rows.update(content.rows)
         for name in content.entered:
             progress(f"{name}: added to the database list, because the backup's list has no valid entry for it")
@@ -105,7 +108,7 @@ def restore(
                 progress(warning)
         shown.set("writing the data")
         new_log.write(staging, identity.dqlite_id, identity.name, compacted)
-        _test_start(staging, identity)
+        amendments.run_on_node((), staging, identity)  # Check that a node accepts the data.
         return () if new_cluster else _members_to_supersede(content.members, manifest, target, force)
 
     number = manifest.epoch.number + 1
@@ -114,6 +117,15 @@ def restore(
         target, "restore", number, build, f"{file} cannot be restored", manifest.cluster_uuid, backup=digest
     )
     return Restored(new_identity, rows, tuple(warnings), removed)
+
+
+def _mark_as_paused_copy(controller: Path | None) -> None:
+    """Keep controllerd's workers from acting on a copy of its data. Other programs don't read the setting."""
+    if controller is None:
+        return
+    with closing(archive.connect(controller)) as database:
+        if database.execute("PRAGMA table_info(controller_config)").fetchall():
+            database.execute("""REPLACE INTO controller_config ("key", value) VALUES (?, 'true')""", (PAUSED_COPY,))
 
 
 def removal(manifest: Manifest, where: Target, present: Collection[str] | None) -> Removal:
@@ -148,18 +160,6 @@ def _members_to_supersede(
     include_all = not is_tentative or (force and target.cluster_id == manifest.epoch.cluster_id)
     names = {member.name for member in target.store.members().known}
     return tuple(m for m in members if m.controller_id != target.controller_id and (include_all or m.name in names))
-
-
-def _test_start(directory: Path, identity: Identity) -> None:
-    """Start a node on this data and stop it. Raises DbAccessorError if the library does not accept the data."""
-    address = local_node.bind_address(identity.dqlite_id)
-    trial = node.Node(identity.dqlite_id, identity.name, directory, bind_address=address, connect=_refuse)
-    trial.start()
-    trial.stop()
-
-
-def _refuse(_name: str) -> int:
-    raise ConnectionRefusedError("a single member does not connect to other nodes")
 
 
 def prepare(

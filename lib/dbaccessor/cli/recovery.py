@@ -9,6 +9,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from dbaccessor.backup.amendments import Statement
 from dbaccessor.backup.recover import comparison, force_new_cluster
 from dbaccessor.backup.recover.comparison import Candidate, Plan
 from dbaccessor.backup.recover.force_new_cluster import Target
@@ -74,12 +75,14 @@ def plan(request: Request, *, strict: bool = False, inquiry: Inquiry | None = No
 def apply(
     request: Request,
     stopped: Callable[[Sequence[Path]], AbstractContextManager[object]],
+    amend: Callable[[Plan, Target], Sequence[Statement]] = lambda _plan, _target: (),
     record: Callable[[Path, Path], None] = lambda _into, _source: None,
 ) -> Result:
     """Recover, unless the plan has a refusal. Raises CannotRecover and OSError.
 
-    `stopped` is called with the state directories that may change, and keeps their processes stopped. `record` is
-    called with the state directory and the source of its new data, while the directory is still locked.
+    `stopped` is called with the state directories that may change, and keeps their processes stopped. `amend`
+    returns the statements to run on the recovered data. `record` is called with the state directory and the source of
+    its new data, while the directory is still locked.
     """
     inquiry = Inquiry()
     # Check first, so that a refused command stops nothing.
@@ -92,7 +95,7 @@ def apply(
         proposal, target, _ = plan(request, strict=True, inquiry=inquiry)
         if target is None or proposal.chosen is None:
             return Result(proposal)
-        identity = force_new_cluster.execute(proposal, target)
+        identity = force_new_cluster.execute(proposal, target, amend(proposal, target))
         record(target.store.state_dir, proposal.chosen.path)
         related = comparison.of_one_cluster(proposal.candidates, proposal.chosen.identity)
         force_new_cluster.supersede(
@@ -139,7 +142,7 @@ def _entry(candidate: Candidate, chosen: bool) -> dict[str, Any]:
     }
 
 
-def lines(result: Result, next_step: Callable[[], str], on_loss: str = "") -> Iterator[Line]:
+def lines(result: Result, next_step: Callable[[], str], on_loss: str = "", logins: str = "") -> Iterator[Line]:
     """Yield the human-readable report: what was found, what would be lost, and what to do next."""
     plan, target, identity = result
     for candidate in plan.candidates:
@@ -167,6 +170,8 @@ def lines(result: Result, next_step: Callable[[], str], on_loss: str = "") -> It
         yield Line(f"  warning: {warning}", style="bold yellow")
     if on_loss and (plan.losses or plan.member_losses or plan.absent):
         yield Line(f"  {on_loss}", style="yellow")
+    if logins:
+        yield Line(f"  {logins}")
     yield Line()
     if identity is not None:
         yield Line(f"{next_step()}; the others will put their data aside and rejoin")

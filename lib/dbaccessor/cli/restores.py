@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dbaccessor import conf, errors
-from dbaccessor.backup import pipes, progress, restoring, sqlite_files, target_member
+from dbaccessor.backup import pipes, progress, removed_databases, restoring, sqlite_files, target_member
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.cli import backups, interrupts, recovery
 from dbaccessor.client.aio import namespaces
@@ -22,6 +22,7 @@ from dbaccessor.sql import internal_tables
 from dbaccessor.standalone import member_names, settings
 from dbaccessor.standalone.program import supervisor
 from dbaccessor.state import reading
+from dbaccessor.state.store import Store
 from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text import spelling, standard_output
 
@@ -130,6 +131,11 @@ def _take_over(directories: Sequence[Path]) -> Iterator[None]:
 
 def _prepare(directory: Path) -> None:
     _check_user(directory)
+    if removed_databases.has_api_users(Store(directory).data_dir):
+        raise errors.Refused(
+            f"nothing was changed, because {directory} belongs to controllerd: use `hactl restore` or `hactl recover`,"
+            " which keep revoked access revoked"
+        )
     supervisor.stop_if_unused(directory)
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
 

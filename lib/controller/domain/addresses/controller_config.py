@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from controller import changes as change_counters
+from controller.domain import paused_copy
 from controller.domain.addresses import space_updater, tables
 from controller.domain.addresses.tables import MANAGEMENT_SPACE
 from controller.domain.models import store
@@ -31,6 +33,7 @@ KEYS: Final[Mapping[str, Callable[[str], object]]] = {
     LOCAL_PROVIDER: local.parse_url,  # The address of the service that starts machines.
     LOCAL_PROVIDER_CA: local.parse_ca,  # The CAs that signed the provider's certificate, in PEM format.
     MANAGEMENT_SPACE: _check_space,  # The space whose addresses agents dial.
+    paused_copy.KEY: paused_copy.refuse_value,
 }
 
 
@@ -75,7 +78,9 @@ class ControllerConfig:
                 await space_updater.refuse_setting(tx)
             for key, value in sorted(changes.items()):
                 await tables.put_setting(tx, key, value)
-            if changes.keys() & {LOCAL_PROVIDER, LOCAL_PROVIDER_CA}:
+            if changes.keys() & {LOCAL_PROVIDER, LOCAL_PROVIDER_CA, paused_copy.KEY}:
                 await store.announce_machine_changes(tx)
+            if paused_copy.KEY in changes:
+                await change_counters.bump(tx, change_counters.JOBS)
 
         await run_idempotent(self._database, change)

@@ -11,10 +11,11 @@ import logging
 from pathlib import Path
 from typing import Final
 
+from controller.domain import paused_copy
 from controller.domain.addresses.controller_config import LOCAL_PROVIDER, LOCAL_PROVIDER_CA, ControllerConfig
 from controller.domain.machines import agent_files, unknown_instances
 from controller.domain.models import store
-from controller.domain.providers.interface import Instance, Provider, ProviderError
+from controller.domain.providers.interface import Instance, NotDone, Provider, ProviderError
 from controller.domain.providers.local import LocalProvider
 from controller.domain.providers.lxd.project import Project
 from controller.domain.providers.lxd.provider import LxdProvider
@@ -62,9 +63,11 @@ class ProviderTracker:
         return {"lxd": self._project.url if self._project else "", "problem": self.problem or ""}
 
     async def find(self, model: str, asker: str) -> Provider | None:
-        """Return the provider of the model with this uuid, or None if none is set."""
+        """Return the provider of the model with this uuid, or None if none is set. Raises NotDone while paused."""
         cluster = self._databases.identity.cluster_uuid
         config = await self._config.all()
+        if config[paused_copy.KEY]:
+            raise NotDone(paused_copy.REASON)
         if url := config[LOCAL_PROVIDER]:
             # Instances can be listed and stopped without the agent's code. Starting one retries the packing.
             with contextlib.suppress(OSError):

@@ -33,17 +33,15 @@ async def find(
     model_row = await controller.run(lambda tx: store.find(tx, model), read_only=True)
     if model_row is None:
         raise errors.Refused(no_such(model))
-    if (provider := await find_provider(model_row.uuid)) is None:
-        return []
     # List before reading the rows, because a row is always written before its instance is created.
     try:
+        if (provider := await find_provider(model_row.uuid)) is None:
+            return []
         async with asyncio.timeout(_PROVIDER_SECONDS):
             model_instances = await provider.list()
             by_model = await provider.list_by_model() if model_row.name == OWN_MODEL else {}
     except (ProviderError, TimeoutError) as error:
-        raise errors.NotReady(
-            str(error) or f"{provider.name} did not respond within {_PROVIDER_SECONDS:g} s"
-        ) from error
+        raise errors.NotReady(str(error) or f"the provider did not respond within {_PROVIDER_SECONDS:g} s") from error
     models = {row.uuid for row in store.models(await controller.read(store.ALL))} if by_model else set()
     machines = {
         machine.uuid for machine in await databases.database(model_row.database).run(tables.listed, read_only=True)

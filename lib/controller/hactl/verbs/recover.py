@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from controller.domain.history import events
-from controller.hactl import output, unit_service
+from controller.hactl import output, replaced_logins, unit_service
 from controller.hactl.output import Format, FormatOption
 from controller.hactl.verbs import restore
 from controller.unit import old_storage, unix_http
 from controller.unit.failure import REFUSED, Failure
+
+if TYPE_CHECKING:
+    from dbaccessor.backup.amendments import Statement
+    from dbaccessor.backup.recover.comparison import Plan
+    from dbaccessor.backup.recover.force_new_cluster import Target
 
 
 def recover(
@@ -47,7 +53,8 @@ def recover(
     """Recover a single-member cluster from the newest data.
 
     Without --apply, the command only shows what would be lost. With --apply, it starts a new epoch from a copy of the
-    newest data, and keeps the replaced data intact under aside/.
+    newest data, and keeps the replaced data intact under aside/. Access that was revoked in the replaced data stays
+    revoked, and the command lists the users who can log in afterwards.
 
     The newest data is the data with the highest (epoch, term, index). Only the directories that you pass are compared,
     so include those of as many controllers as you can reach. On a unit, the command stops and restarts controllerd.
@@ -68,19 +75,31 @@ def recover(
     paths = list(dict.fromkeys(directories or [context.obj]))
     restore.require_access(paths)
     request = recovery.Request(paths, use, into, salvage=salvage, force=force)
+    from_leader = replaced_logins.ask_leader(into or context.obj) if into or context.obj in paths else None
+    logins = replaced_logins.Outcome()
+
+    def keep_revocations(plan: Plan, target: Target) -> Sequence[Statement]:
+        nonlocal logins
+        logins = replaced_logins.for_recovery(plan, target.store, from_leader)
+        return logins.statements
+
     try:
-        result = recovery.apply(request, unit_service.stopped, _record) if apply else recovery.plan(request)
+        if apply:
+            result = recovery.apply(request, unit_service.stopped, keep_revocations, _record)
+        elif (result := recovery.plan(request)).where is not None:
+            keep_revocations(result.plan, result.where)
     except force_new_cluster.CannotRecover as error:
         raise Failure(str(error)) from error
     except OSError as error:
         raise Failure(f"nothing was changed: {error}") from error
     if format is Format.JSON:
         document = recovery.document(result)
+        document |= {"users": logins.users, "logins": logins.summary}
         for entry, candidate in zip(document["directories"], result.plan.candidates, strict=True):
             entry["unused"] = not apply and not candidate.log.damage and unused_data.is_unused(candidate.data_dir)
         output.print_json(document)
     else:
-        output.show(recovery.lines(result, unit_service.next_step, restore.UNKNOWN_INSTANCES))
+        output.show(recovery.lines(result, unit_service.next_step, restore.UNKNOWN_INSTANCES, logins.summary))
     if result.plan.refusal:
         raise typer.Exit(REFUSED)
 

@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 import msgspec
 import typer
 
+from controller.domain import paused_copy
 from controller.domain.history import events
 from controller.hactl import output, replaced_logins, unit_service
 from controller.hactl.output import Format, FormatOption
 from controller.hactl.replaced_logins import Outcome
-from controller.unit import control_client, unix_http
+from controller.unit import unix_http
 from controller.unit.failure import Failure
-from dbaccessor.backup import archive, checking, database_list, pipes
+from dbaccessor.backup import amendments, archive, checking, database_list, pipes
 from dbaccessor.backup.archive import BadArchive, Manifest
 from dbaccessor.backup.removed_databases import Removal
 from dbaccessor.cli import interrupts
@@ -25,8 +26,6 @@ from dbaccessor.support.sanitize import plain
 
 if TYPE_CHECKING:  # At run time, the other subcommands must not load the C library.
     from dbaccessor.backup.recover.force_new_cluster import Target
-
-_LIST_SECONDS = 3.0
 
 # `hactl restore` and `hactl recover` print this warning, because the data may be older than some running instances.
 UNKNOWN_INSTANCES = (
@@ -42,6 +41,7 @@ _MISSING_EFFECTS = {
     "job-": "the jobs that used these databases are paused; resume-job starts them with empty ones",
     "app-": "the applications that used these databases wait for hand-over-database",
 }
+_PAUSED = f"jobs, manifolds and the provisioner are paused; to start them: hactl controller-config {paused_copy.KEY}="
 
 ForceOption = Annotated[
     bool, typer.Option(help="Continue even if another controller has a leader. That controller's data is put aside.")
@@ -66,7 +66,11 @@ def restore(
     ] = None,
     put_aside: Annotated[bool, typer.Option(help="Move the existing data to aside/.")] = False,
     new_cluster: Annotated[
-        bool, typer.Option(help="Bootstrap the cluster specified in controller.conf from the archive.")
+        bool,
+        typer.Option(
+            help="Bootstrap the cluster specified in controller.conf from the archive. Its jobs, manifolds and"
+            " provisioner are paused until you run `hactl controller-config paused-copy=`."
+        ),
     ] = False,
     force: ForceOption = False,
     partial: Annotated[
@@ -81,8 +85,8 @@ def restore(
     """Replace this controller's data with a backup.
 
     This controller starts a new epoch as a single-member cluster, and the other controllers then join it. The existing
-    data is replaced only after the restored data has been verified. Users, passwords and agents' secrets stay as they
-    are now, if the existing data is readable. The command lists the users who can log in afterwards.
+    data is replaced only after the restored data has been verified. Revoked access stays revoked, if the existing
+    data is readable. The command lists the users who can log in afterwards.
 
     On a unit, the command stops and restarts controllerd. Elsewhere, stop controllerd first. If the controllers that
     made the backup are still serving, --new-cluster or --force is required. The instances of machines added after the
@@ -111,7 +115,7 @@ def restore(
         with _unpack_controller_database(file) as database:
             if workers := _list_packages(database):
                 output.warn(f"the backup contains workers, which every controller will run: {', '.join(workers)}")
-            present = _list_cluster_databases(state_dir)
+            present = replaced_logins.list_databases(state_dir)
             effects = _effects_of_missing_databases(database, manifest)
             if (manifest.left_out or effects) and not partial:
                 removal = restoring.removal(manifest, target, present).with_effects(effects)
@@ -125,7 +129,7 @@ def restore(
                     output.warn(UNKNOWN_INSTANCES)
                 removal = restoring.removal(manifest, target, present).with_effects(effects)
                 unpacked = {} if database is None else {"controller": database}
-                logins = replaced_logins.apply(unpacked, manifest, target.store, from_leader)
+                logins = replaced_logins.for_backup(unpacked, manifest, target.store, from_leader)
                 _print_plan(source, manifest, target, workers, removal, logins, format)
                 return
         logins = Outcome()
@@ -133,7 +137,8 @@ def restore(
         def adjust(content: checking.Content) -> None:
             nonlocal logins
             _pause_jobs_without_database(content)
-            logins = replaced_logins.apply(content.databases, manifest, target.store, from_leader)
+            logins = replaced_logins.for_backup(content.databases, manifest, target.store, from_leader)
+            amendments.run_on_files(logins.statements, content.databases)
 
         state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         interrupts.describe(force_new_cluster.outcome_in(state_dir))
@@ -171,19 +176,8 @@ def restore(
         f"epoch {result.identity.epoch}"
     )
     rows = (f"  {name}: {count} rows, matching the archive" for name, count in document["rows"].items())
-    output.print_result(format, document, [head, *rows, *_report_lines(removal, logins), unit_service.next_step()])
-
-
-def _list_cluster_databases(state_dir: Path) -> tuple[str, ...] | None:
-    """Return the leader's list of databases, or None if it is unavailable.
-
-    A stand-by's or spare's files may be stale.
-    """
-    try:
-        response = control_client.ask(state_dir, "GET", "/databases", {"deadline-seconds": _LIST_SECONDS})
-        return control_client.decoded(response, dict[str, tuple[str, ...]])["databases"]
-    except Failure:
-        return None
+    next_steps = [unit_service.next_step(), *([_PAUSED] if new_cluster else [])]
+    output.print_result(format, document, [head, *rows, *_report_lines(removal, logins), *next_steps])
 
 
 def _report_fields(removal: Removal, logins: Outcome) -> dict[str, object]:

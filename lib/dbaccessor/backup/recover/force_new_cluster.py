@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 
 from dbaccessor import conf, errors, timing
+from dbaccessor.backup import amendments
 from dbaccessor.backup.recover import comparison
 from dbaccessor.backup.recover.comparison import Candidate, Plan
 from dbaccessor.conf import ControllerConf
@@ -136,8 +137,11 @@ def has_rule(into: Path, rule: Rule) -> bool:
     return configuration.has_rule(rule)
 
 
-def execute(plan: Plan, where: Target) -> Identity:
-    """Recover the chosen data into the target, which the caller has locked (`owning`). Returns the new identity."""
+def execute(plan: Plan, where: Target, statements: Sequence[amendments.Statement] = ()) -> Identity:
+    """Recover the chosen data into the target, which the caller has locked (`owning`). Returns the new identity.
+
+    The `statements` run on the copy of the data, before it replaces the target's.
+    """
     chosen = plan.chosen
     assert chosen is not None and not plan.refusal
 
@@ -146,6 +150,8 @@ def execute(plan: Plan, where: Target) -> Identity:
         if chosen.log.damage:
             disk_log.cut(staging, chosen.members.closed)
         node.recover(staging, identity.dqlite_id, identity.name)
+        if statements:
+            amendments.run_on_node(statements, staging, identity)
         related = comparison.of_one_cluster(plan.candidates, chosen.identity)
         # The members of another cluster never learn of this epoch, and their ids may belong to other machines here.
         members = comparison.members_known(c for c in related if not is_foreign(c, where))

@@ -1,4 +1,4 @@
-"""A restore on real controllers gives no access that was revoked since the backup."""
+"""A restore or recovery on real controllers gives no access that was revoked in the data that it replaces."""
 
 import asyncio
 import contextlib
@@ -14,6 +14,8 @@ from controller.api import connection
 from controller.api.agent import agent_conf
 from controller.api.messages import LoginParams, RPCError
 from controller.api.scopes import HostPort
+from controller.domain.history import events
+from dbaccessor.cli import entry_point
 from dbaccessor.state.store import Store
 from message_facts import has_facts
 
@@ -50,6 +52,7 @@ class Controller:
         self.logins[label] = conf.tag, conf.oldpassword, conf.model.removeprefix("model-")
 
     def back_up(self, name):
+        self.wait_for_history()
         made = hactl("--state-dir", self.cluster.state_dir(0), "backup", self.cluster.root / name)
         assert made.returncode == 0, made.stderr
 
@@ -62,10 +65,21 @@ class Controller:
         if is_data_lost:
             shutil.rmtree(Store(self.cluster.state_dir(0)).data_dir)
         report = self.run_restore(name)
+        self.start()
+        return report
+
+    def recover(self, source, *options):
+        state_dir = self.cluster.state_dir(0)
+        words = ("recover", source, "--use", source, "--into", state_dir, "--force", "--format", "json", *options)
+        return json_output(hactl(*words))
+
+    def wait_for_history(self):
+        self.cluster.wait(lambda: not events.spooled(self.cluster.state_dir(0)), "the history is recorded")
+
+    def start(self):
         self.cluster.start(0)
         self.cluster.wait(lambda: self.cluster.serving(0), "the restored controller serves")
         self.cluster.wait(lambda: api(self.cluster, 0).get("listening"), "the API is served")
-        return report
 
     def working_logins(self):
         async def try_all():
@@ -149,3 +163,48 @@ def test_a_restore_after_a_total_loss_names_the_users_who_can_log_in(controller)
     assert has_facts(report["logins"], "the backup's", "can log in: ann")
     with pytest.raises(RPCError, match="registration is not valid"):
         asyncio.run(register(controller.cluster, 0, registration, "another password"))
+
+
+def test_undoing_a_restore_keeps_later_revocations(controller, capsys):
+    state_dir = controller.cluster.state_dir(0)
+    for name in ("ann", "eve", "bob"):
+        controller.add_user(name, "superuser")
+    _, removed = (controller.add_machine(label) for label in ("kept", "removed machine"))
+    controller.back_up("night.tar")
+    controller.post("/models/add", name="blog", uuid=str(uuid.uuid4()))
+    controller.add_machine("added after the backup", "blog")
+    controller.wait_for_history()
+    controller.restore("night.tar")
+    controller.post("/users/remove", user="eve")
+    controller.post("/users/disable", user="bob")
+    controller.cluster.wait(lambda: controller.cluster.request(0, "POST", "/machines", 20, {})[0] == 200, "the model")
+    controller.post("/machines/remove", numbers=[removed])
+    (old,) = (state_dir / "aside").glob("dqlite-*")
+
+    plan = controller.recover(old)
+    controller.cluster.terminate(0)
+    assert entry_point.main(["recover", str(old), "--into", str(state_dir), "--force", "--apply"]) == 1
+    report = controller.recover(old, "--apply")
+    controller.start()
+
+    assert controller.working_logins() == {"ann", "kept", "added after the backup"}
+    assert plan["users"] == report["users"] == ["ann"]
+    assert has_facts(capsys.readouterr().err, "controllerd", "hactl recover")
+
+
+@pytest.mark.long
+def test_a_second_restore_after_a_total_loss_keeps_the_revocations_of_both_copies(controller):
+    for name in ("ann", "before", "after"):
+        controller.add_user(name)
+    controller.back_up("older.tar")
+    controller.post("/users/remove", user="before")
+    controller.back_up("newer.tar")
+    controller.restore("older.tar", is_data_lost=True)
+    controller.post("/users/remove", user="after")
+    controller.add_user("new")
+    controller.wait_for_history()
+
+    report = controller.restore("newer.tar")
+
+    assert controller.working_logins() == {"ann", "new"}
+    assert has_facts(report["logins"], "lose their access: after, before")

@@ -79,6 +79,9 @@ with job_files.open_folder() as root, CutCluster(root, prefix="10.77.0") as clus
         assert recovered.returncode == 0, recovered
     cluster.start(*numbers)
     cluster.wait(lambda: cluster.serving(*numbers), "all serve")
+    if source.startswith("backup"):
+        resume = ("controller-config", "paused-copy=")
+        cluster.wait(lambda: hactl.run(cluster.state_dir(first), *resume).returncode == 0, "the copy is resumed")
     cluster.wait(lambda: re.search("up to date|failed: plugin census", show("workers")), "the workers are loaded")
     cluster.wait(lambda: cluster.status(first).get("workers", {}).get("ready"), "the workers are ready")
 """

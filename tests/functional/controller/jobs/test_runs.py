@@ -156,6 +156,7 @@ def test_jobs_of_format_4_keep_their_schedules_settings_and_pauses(cluster):
     (cluster.state_dir(0) / charm_settings.FILE_NAME).write_text(json.dumps({"settings": {"tally": {"word": "café"}}}))
 
     cluster.start(0)
+    cluster.wait(lambda: cluster.hactl("controller-config", "paused-copy=").returncode == 0, "the copy is resumed", 60)
     # The backup's manifold can no longer be imported, which must not stop its jobs.
     cluster.wait(lambda: "failed: plugin census" in cluster.hactl("workers").stdout, "it has tried the manifold", 120)
     cluster.wait(lambda: cluster.job("tally").get("holder"), "the job has a holder", 90)

@@ -9,22 +9,34 @@ _ACCESS = "tests/functional/controller/api/test_restored_access.py::"
 CHANGES = (
     Change(
         "a restore brings back removed users and old passwords",
-        "controller.domain.restored_access:_copy_users",
-        "lambda controller, current: None",
+        "controller.domain.restored_access:_replace_users",
+        "lambda users, registrations: ()",
         _ACCESS + "test_whatever_was_revoked_after_the_backup_stays_revoked",
     ),
     Change(
         "a restore brings back the secrets of removed machines",
-        "controller.domain.restored_access:_changed_secrets",
+        "controller.domain.restored_access:_current_secrets",
         "lambda saved, current: []",
         _ACCESS + "test_whatever_was_revoked_after_the_backup_stays_revoked",
     ),
     Change(
         "a restore brings back an application's revoked credential",
         "controller.domain.restored_access:_limit_credentials",
-        "lambda controller, current: original(controller, None)",
+        "lambda saved, current: original(saved, None)",
         "tests/functional/controller/test_application_credentials.py"
         "::test_after_a_restore_only_credentials_that_are_valid_then_and_now_open_a_database",
+    ),
+    Change(
+        "a recovery from older data brings back removed users",
+        "dbaccessor.backup.amendments:run_on_node",
+        "lambda *_: None",
+        _ACCESS + "test_undoing_a_restore_keeps_later_revocations",
+    ),
+    Change(
+        "a copy of a cluster runs the original's jobs",
+        "dbaccessor.backup.restoring:_mark_as_paused_copy",
+        "lambda *_: None",
+        "tests/functional/controller/jobs/test_paused_copy.py::test_a_copy_runs_no_job_until_it_is_resumed",
     ),
     Change(
         "a dry run does not name the databases that the backup lacks",

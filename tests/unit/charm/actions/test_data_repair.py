@@ -28,6 +28,7 @@ PLAN = {
     "not-given": [{"controller-id": "1", "name": "controller-1-5", "role": "voter"}],
     "warnings": [],
     "needs-force": False,
+    "logins": "these users can log in: ann",
 }
 
 
@@ -153,6 +154,7 @@ def test_recover_dry_run_reports_chosen_data_and_unknowns(machine: Machine, hact
     assert results == {
         "lost": "/old: 2 entries",
         "not-compared": "controller 1",
+        "logins": "these users can log in: ann",
         "next": "juju run control/0 recover-cluster apply=control/0 salvage=true 'from=/old /new'\n",
     }
 

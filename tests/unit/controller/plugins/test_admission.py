@@ -22,6 +22,10 @@ class Store:
     def __init__(self, rollout):
         self.rollout, self.answers = rollout, asyncio.Event()
         self.answers.set()
+        self.is_paused = False
+
+    async def is_paused_copy(self):
+        return self.is_paused
 
     async def read(self):
         await self.answers.wait()
@@ -103,6 +107,24 @@ def test_a_package_runs_only_while_its_wheels_are_installed(play, changed, left)
         await process.change_rollout(installed=process.with_new(changed), candidate=None)
         assert process.admitted_packages() == set(left)
         assert process.bounced == [(name, False) for name in "ab" if name not in left]
+
+    play(story)
+
+
+def test_no_installed_package_runs_in_a_paused_copy(play):
+    async def story(process):
+        await process.wait_for_poll()
+        process.following.cancel()  # A restore on another controller replaces the data.
+        await asyncio.wait([process.following])
+        process.store.is_paused = True
+        process.following = asyncio.create_task(process.admission.follow(process.store))
+        assert process.admitted_packages() == set()
+        await process.wait_for_poll()
+        assert process.admitted_packages() == set()
+
+        process.store.is_paused = False
+        await process.wait_for_poll()
+        assert process.admitted_packages() == {"a", "b"}
 
     play(story)
 

@@ -13,6 +13,7 @@ from contracts.provider_contract import SPEC, fresh
 from controller.domain.addresses.controller_config import LOCAL_PROVIDER, ControllerConfig
 from controller.domain.machines import agent_files, provider_tracker, tables
 from controller.domain.models import store
+from controller.domain.providers.interface import NotDone
 from controller.domain.providers.local import LocalProvider
 from controller.unit import lxd_settings
 from dbaccessor import errors
@@ -63,6 +64,22 @@ def test_local_provider_takes_precedence_and_the_status_reports_it(tmp_path: Pat
 
             assert (await tracker.find(MODEL, "")).name == "unix:///cloud"
             await until(lambda: tracker.note == provider_tracker.OVERRIDDEN)
+
+    asyncio.run(story())
+
+
+def test_a_paused_copy_has_no_provider_until_it_is_resumed(tmp_path: Path):
+    async def story():
+        async with tracking(tmp_path) as (tracker, _, database):
+            await database.run(lambda tx: tx.execute("INSERT INTO controller_config VALUES ('paused-copy', 'true')"))
+            with pytest.raises(NotDone, match="resume-copy"):
+                await tracker.find(MODEL, "")
+            with pytest.raises(errors.NotReady, match="resume-copy"):
+                await tracker.unknown_instances(MODEL)
+
+            await ControllerConfig(database).set({"paused-copy": ""})
+
+            assert await tracker.find(MODEL, "") is not None
 
     asyncio.run(story())
 
