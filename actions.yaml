@@ -133,7 +133,8 @@ create-backup:
   additionalProperties: false
 list-backups:
   description: |
-    List up to 300 backups on this unit and in the S3 bucket, newest first. The `json` result contains the same list.
+    List up to 300 backups, newest first, with the units that have each one and whether it is in the S3 bucket. The `json`
+    result contains the same list.
   additionalProperties: false
 restore-backup:
   description: |

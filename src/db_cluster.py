@@ -33,6 +33,7 @@ Lists and objects are encoded as JSON, and keys that don't apply are omitted.
 | `ports` | app | the ports of all controllers, if they are not the default ports |
 | `management-space` | app | the management space with the subnets of all units |
 | `data-lost-on` | app | the date on which an empty cluster replaced a lost one, until `accept-data-loss` or `adopted` |
+| `backups`, `last-backup` | unit | the unit's backups, and the time of the cluster's last one (`backup.inventory`) |
 | `adopted` | unit | whether the unit's data was restored or recovered from another cluster, which ends the loss |
 """
 

@@ -57,7 +57,11 @@ class Node:
             identity = self.worker.identity
             return identity is not None and identity.state != "left"
 
-        self.worker.parts.proxy.receive_backup = backup_transfer.Receiver(directory, is_member).serve
+        def publish_list() -> None:
+            self.worker.charm_hooks.notify()
+
+        receiver = backup_transfer.Receiver(directory, self.state_dir, is_member, publish_list)
+        self.worker.parts.proxy.receive_backup = receiver.serve
 
     async def run(self) -> None:
         """Run the node until cancelled. After any error that this raises, the process must be restarted."""
@@ -84,7 +88,7 @@ class Node:
 
     def _absence(self) -> Absence:
         if hold.is_held(self.state_dir):
-            return "hold"
+            return "restart" if hold.is_for_repair(self.state_dir) else "hold"
         return "restart" if self.restarts or (self.state_dir / hold.RESTART_DUE).exists() else "stop"
 
     def report(self) -> dict[str, Any]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import datetime
 import shlex
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Literal
 
 import msgspec
@@ -104,9 +103,7 @@ class DatabaseActions(ops.Object):
     def restore_database(self, event: ops.ActionEvent) -> None:
         params = event.load_params(parameters.RestoreDatabase)
         with results.fail_on_error(event):
-            file = Path(archives.fetch(params.file)).absolute()
-            if not file.is_file():
-                raise Failure(f"{self._charm.unit.name} has no file {file}: copy it to the unit with `juju scp`")
+            file = archives.fetch(self._charm, params.file)
             name = f"{ownership.stem(params.database)}.{datetime.datetime.now(datetime.UTC):%Y%m%dt%H%M%S}"
             receiver = self._find_receiver(params.database)
             was_leader = self._charm.unit.is_leader()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ops
 
 from actions import results
-from backup import archives
+from backup import archives, inventory
 from controller.unit.failure import Failure
 
 
@@ -14,6 +14,7 @@ class BackupActions(ops.Object):
 
     def __init__(self, charm: ops.CharmBase) -> None:
         super().__init__(charm, "backup-actions")
+        self._charm = charm
         self._unit = charm.unit.name
 
     def create_backup(self, event: ops.ActionEvent) -> None:
@@ -22,6 +23,7 @@ class BackupActions(ops.Object):
         except Failure as error:
             event.fail(str(error))
             return
+        inventory.publish(self._charm)
         event.set_results(
             {
                 "file": str(backup.file),
@@ -33,12 +35,10 @@ class BackupActions(ops.Object):
         )
 
     def list_backups(self, event: ops.ActionEvent) -> None:
-        backups, problem = archives.list_all()
-        listing = results.listing(
-            "backups", backups, lambda b: f"{b.file}  {b.size} bytes  {_format_locations(self._unit, b)}"
-        )
+        backups, problem = archives.list_all(self._charm)
+        listing = results.listing("backups", backups, lambda b: f"{b.file}  {b.size} bytes  {_format_locations(b)}")
         event.set_results(listing | ({"s3-problem": problem} if problem else {}))
 
 
-def _format_locations(unit: str, backup: archives.ListedBackup) -> str:
-    return " and ".join(place for place, is_present in ((unit, backup.here), ("S3", backup.s3)) if is_present)
+def _format_locations(backup: archives.ListedBackup) -> str:
+    return " and ".join([*backup.units, *(["S3"] if backup.s3 else [])])

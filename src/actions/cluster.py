@@ -176,7 +176,7 @@ class UnitActions(ops.Object):
         params = event.load_params(parameters.RestoreBackup)
 
         def work(apply: bool) -> dict[str, str]:
-            file = archives.fetch(params.file)
+            file = str(archives.fetch(self._charm, params.file))
             switches = {"new_cluster": params.new_cluster, "partial": params.partial, "apply": apply}
             return data_repair.restore(self._unit, file, **switches, log=event.log)
 

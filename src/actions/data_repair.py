@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
 
 import controller_conf
 import hactl_process
@@ -27,8 +26,6 @@ def restore(
     unit: str, file: str, *, new_cluster: bool, partial: bool, apply: bool, log: Callable[[str], None]
 ) -> dict[str, str]:
     """Replace the cluster's data with a backup, or do a dry run if `apply` is false. `log` gets hactl's messages."""
-    if not Path(file).is_file():
-        raise Failure(f"{unit} has no file {file}: copy it to the unit with `juju scp`")
     switches = {"new-cluster": new_cluster, "partial": partial}
     arguments = ["restore", "--put-aside", "--force", *(f"--{flag}" for flag, enabled in switches.items() if enabled)]
     resume = f"juju run {unit} resume-copy"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import shlex
 import shutil
 import threading
 from collections.abc import Callable, Iterator
@@ -12,14 +13,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
+import ops
 
 import control_socket
 import hactl_process
 import paths
-from backup import due_times, last_backup, names
+from backup import due_times, inventory, last_backup, names
+from backup.inventory import Backup
 from backup.s3_settings import Access
 from controller.unit.failure import Failure
-from dbaccessor.support import files
+from dbaccessor.support import files, natural_order
 
 if TYPE_CHECKING:
     from backup import s3
@@ -39,13 +42,14 @@ class NewBackup:
 
 
 class ListedBackup(msgspec.Struct, frozen=True):
-    """A backup, and where it is: on this unit, in S3, or in both."""
+    """A backup, and where it is. `units` have a copy, and `here` is true if this unit is one of them."""
 
     file: str
     made: str
     size: int
     here: bool
     s3: bool
+    units: tuple[str, ...]
 
 
 def create(unit: str, say: Callable[[str], None], *, keep: int = 0) -> NewBackup:
@@ -75,7 +79,7 @@ def _create_and_upload(unit: str, log: Callable[[str], None], keep: int) -> NewB
     file = paths.BACKUPS / names.new(now, uuid, unit, scheduled=keep > 0)
     manifest = hactl_process.run(["backup"], [str(file)], log)
     s3_url = ""
-    for name in names.expired(_local_sizes(), uuid, keep, file.name) if keep else ():
+    for name in names.expired((path.name for path in inventory.local()), uuid, keep, file.name) if keep else ():
         (paths.BACKUPS / name).unlink(missing_ok=True)
     try:
         with _open_bucket() as bucket:
@@ -92,42 +96,54 @@ def _create_and_upload(unit: str, log: Callable[[str], None], keep: int) -> NewB
     return NewBackup(file, len(manifest["databases"]), file.stat().st_size, s3_url)
 
 
-def list_all() -> tuple[list[ListedBackup], str]:
-    """Return all backups, newest first, and the error from listing the S3 bucket ("" if there was none)."""
-    local = _local_sizes()
-    in_s3 = dict[str, int]()
+def list_all(charm: ops.CharmBase) -> tuple[list[ListedBackup], str]:
+    """Return the backups on all units and in S3, newest first, and the error from listing the bucket, or ""."""
+    by_unit = inventory.of_all_units(charm)
+    in_s3 = list[Backup]()
     problem = ""
     try:
-        with _open_bucket() as bucket:
-            in_s3 = bucket.sizes() if bucket is not None else {}
+        in_s3 = _list_bucket()
     except Failure as error:
         problem = str(error)
+    holders: dict[Backup, list[str]] = {backup: [] for backup in in_s3}
+    for unit in natural_order.sort(by_unit):
+        for backup in by_unit[unit]:
+            holders.setdefault(backup, []).append(unit)
+    uploaded = set(in_s3)
     backups = [
-        ListedBackup(
-            name.text, name.made.isoformat(), (local | in_s3)[name.text], name.text in local, name.text in in_s3
-        )
-        for text in sorted(local | in_s3, reverse=True)
-        if (name := names.parse(text))
+        ListedBackup(b.file, b.made.isoformat(), b.size, charm.unit.name in units, b in uploaded, tuple(units))
+        for b, units in holders.items()
     ]
-    return backups, problem
+    return sorted(backups, key=lambda backup: (backup.made, backup.file), reverse=True), problem
 
 
-def fetch(file: str) -> str:
-    """Return the local path of the named backup, downloading it from S3 if necessary. Raises Failure.
+def fetch(charm: ops.CharmBase, file: str) -> Path:
+    """Return the path of a file on this unit, given that path or a backup's name. Raises Failure.
 
-    If `file` is not a backup's name (a path, for example), return it unchanged.
+    A backup that is only in S3 is downloaded.
     """
-    if names.parse(file) is None:
-        return file
-    path = paths.BACKUPS / file
-    if not path.exists() and paths.S3_ACCESS.exists():
+    path = Path(file).absolute() if "/" in file else paths.BACKUPS / file
+    if path.is_file():
+        return path
+    problem = f"{charm.unit.name} has no file {path}"
+    if names.parse(file) and paths.S3_ACCESS.exists():
         try:
             with _lock_directory(), _open_bucket() as bucket, files.replacing(path) as copy:
                 assert bucket is not None
                 bucket.get(file, copy.write)
         except (Failure, OSError) as error:
-            raise Failure(f"{file} could not be downloaded from S3: {error}") from error
-    return str(path)
+            problem = f"{file} could not be downloaded from S3: {error}"
+        else:
+            return path
+    # A handover puts the old unit's name in front of a name that the operator chose.
+    copies = [
+        f"on {unit} with {shlex.quote(f'file={backup.file}')}"
+        for unit, backups in inventory.of_all_units(charm).items()
+        for backup in backups
+        if f"-{backup.file}".endswith(f"-{path.name}")
+    ]
+    remedy = f"run this action {', or '.join(copies)}" if copies else "see list-backups, or copy it with `juju scp`"
+    raise Failure(f"{problem}: {remedy}")
 
 
 def _open_bucket() -> contextlib.AbstractContextManager[s3.Bucket | None]:
@@ -161,30 +177,28 @@ def _lock_directory() -> Iterator[None]:
 
 
 def local_files() -> list[Path]:
-    """Return the backups that only this unit has, even if an operator named them. Manual and newer ones come first."""
-
-    def rank(path: Path) -> tuple[bool, str]:
-        name = names.parse(path.name)
-        return name is None or not name.scheduled, path.name
-
-    local = list(filter(Path.is_file, paths.BACKUPS.glob("[!.]*.tar*")))
-    in_s3 = _try_bucket_sizes() if local else {}
-    return sorted((path for path in local if in_s3.get(path.name) != path.stat().st_size), key=rank, reverse=True)
+    """Return the backups on this unit that are not known to be in S3, in the order of `inventory.local`."""
+    local = inventory.local()
+    in_s3 = _try_to_list_bucket() if local else ()
+    return [path for path, backup in local.items() if backup not in in_s3]
 
 
-def _try_bucket_sizes() -> dict[str, int]:
-    """Return the sizes of the files in the bucket, or none if it cannot be listed promptly."""
-    sizes = dict[str, int]()
+def _try_to_list_bucket() -> set[Backup]:
+    """Return the backups in the bucket, or none if it cannot be listed promptly."""
+    backups = set[Backup]()
 
     def list_bucket() -> None:
-        with contextlib.suppress(Failure), _open_bucket() as bucket:
-            sizes.update(bucket.sizes() if bucket is not None else {})
+        with contextlib.suppress(Failure):
+            backups.update(_list_bucket())
 
     thread = threading.Thread(target=list_bucket, daemon=True)
     thread.start()
     thread.join(_LISTING_SECONDS)
-    return dict(sizes)
+    return set(backups)
 
 
-def _local_sizes() -> dict[str, int]:
-    return {path.name: path.stat().st_size for path in paths.BACKUPS.glob("*.tar")}
+def _list_bucket() -> list[Backup]:
+    """Return the backups that the charm has uploaded. The bucket may have other files too. Raises Failure."""
+    with _open_bucket() as bucket:
+        sizes = bucket.sizes() if bucket is not None else {}
+    return [Backup(file, name.made, size) for file, size in sizes.items() if (name := names.parse(file))]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+from collections.abc import Iterable
 
 import msgspec
 
@@ -26,6 +27,15 @@ def record_success() -> None:
     times = backup_times.read(paths.STATE_DIR)
     due = next_time(times.calendar, now)
     backup_times.write(paths.STATE_DIR, msgspec.structs.replace(times, last=now, due=due))
+
+
+def adopt_last(peer_times: Iterable[datetime.datetime]) -> datetime.datetime | None:
+    """Record and return the time of the last backup on any unit, so that the metric outlives the unit that made it."""
+    times = backup_times.read(paths.STATE_DIR)
+    last = max(filter(None, (times.last, *peer_times)), default=None)
+    if last != times.last:
+        backup_times.write(paths.STATE_DIR, msgspec.structs.replace(times, last=last))
+    return last
 
 
 def next_time(calendar: str, after: datetime.datetime) -> datetime.datetime | None:

@@ -16,7 +16,7 @@ from dbaccessor.problems.catalogue import Code
 from dbaccessor.problems.problem import Problem
 from dbaccessor.support import files
 
-_FILE = "last.json"
+FILE_NAME = "last.json"
 # Stored when a backup begins, because a power cut leaves no time to store a failure.
 # This is a stored value, not a message. The status shows `Code.BACKUP_UNFINISHED` for it.
 UNFINISHED = "it has not finished"
@@ -42,11 +42,11 @@ def remember(problem: str = "") -> None:
     now = datetime.datetime.now(datetime.UTC)
     with contextlib.suppress(OSError):
         paths.BACKUPS.mkdir(mode=0o700, parents=True, exist_ok=True)
-        files.replace(paths.BACKUPS / _FILE, msgspec.json.encode(LastBackup(now, problem)))
+        files.replace(paths.BACKUPS / FILE_NAME, msgspec.json.encode(LastBackup(now, problem)))
 
 
 def forget() -> None:
-    (paths.BACKUPS / _FILE).unlink(missing_ok=True)
+    (paths.BACKUPS / FILE_NAME).unlink(missing_ok=True)
 
 
 def failure_note() -> Problem | None:
@@ -63,6 +63,6 @@ def success_note() -> Problem | None:
 
 def _read() -> LastBackup | None:
     try:
-        return msgspec.json.decode((paths.BACKUPS / _FILE).read_bytes(), type=LastBackup)
+        return msgspec.json.decode((paths.BACKUPS / FILE_NAME).read_bytes(), type=LastBackup)
     except (OSError, msgspec.DecodeError):
         return None

@@ -6,11 +6,16 @@ then deletes the expired ones (`backup.names.expired`).
 
 from __future__ import annotations
 
+import contextlib
+import shlex
+import subprocess
 import sys
 import time
+from pathlib import Path
 
 import control_socket
 import paths
+import workload
 from backup import archives, last_backup
 from controller.unit import hold
 from controller.unit.failure import Failure
@@ -19,6 +24,7 @@ from controller.unit.failure import Failure
 # every unit could skip the backup. With polling, two units may both make one, but at least one does.
 POLL_SECONDS = 60.0
 _POLL_SECONDS = 1.0
+_HOOK_SECONDS = 60.0
 
 
 def is_database_leader(seconds: float) -> bool:
@@ -41,6 +47,13 @@ def is_database_leader(seconds: float) -> bool:
     return False
 
 
+def _request_hook(unit: str) -> None:
+    """Let the charm publish the new backup. If that fails, the next update-status hook does."""
+    command = shlex.split(workload.notify_command(Path(__file__).parents[2], unit))
+    with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+        subprocess.run(command, capture_output=True, timeout=_HOOK_SECONDS, check=False)
+
+
 def main(unit: str, keep: int) -> int:
     """Make a backup if this unit's node is the database leader. Return the exit code."""
     try:
@@ -53,6 +66,7 @@ def main(unit: str, keep: int) -> int:
         last_backup.remember(str(error))
         print(f"backup failed: {error}", file=sys.stderr)
         return 1
+    _request_hook(unit)
     print(f"{saved.file}: {saved.databases} databases, {saved.size} bytes{saved.copy and f'; copied to {saved.copy}'}")
     return 0
 

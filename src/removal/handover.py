@@ -1,7 +1,7 @@
 """Takes a leaving unit's node out of the cluster, and blocks the hook until the unit can safely be removed.
 
-The unit waits only for as long as it may hold the last copy of the data (`last_copy`), or a scheduled job is running
-on it. A charm cannot refuse a removal, but Juju proceeds only after the hook has succeeded.
+The unit waits only for as long as it may hold the last copy of the data (`last_copy`) or of a backup, or a
+scheduled job is running on it. A charm cannot refuse a removal, but Juju proceeds only after the hook has succeeded.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ import logging
 import math
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from pathlib import Path
 
 import ops
 
@@ -24,6 +25,7 @@ from backup import archives, names
 from controller.unit import hold
 from dbaccessor.problems.catalogue import Code
 from dbaccessor.problems.problem import Problem
+from dbaccessor.support.sanitize import plain
 from jobs import runs
 from removal import last_copy
 
@@ -32,6 +34,7 @@ logger = logging.getLogger(__name__)
 # Longer than a cloud takes to provision a machine. After this, the hook fails and Juju retries it.
 DEADLINE_SECONDS = 1800.0
 POLL_SECONDS = 1.0
+BACKUP_RETRY_SECONDS = 3.0
 
 
 class RemovalBlocked(Exception):
@@ -82,23 +85,48 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
 
 
 def hand_over_backups(charm: ops.CharmBase, relation: ops.Relation | None) -> Problem | None:
-    """Copy this unit's backups to the units that stay. Return a note about those that could not be copied, or None."""
-    if not (files := archives.local_files()):
-        return None
+    """Block until the units that stay have this unit's backups, or the operator has moved them. Raises RemovalBlocked.
+
+    If no unit stays, return a note about the backups that are lost. Otherwise return None.
+    """
+    app = _read_app_bag(charm, relation)
+    deadline = time.monotonic() + DEADLINE_SECONDS
+    copied = set[Path]()
+    last_problem = None
+    while files := [file for file in archives.local_files() if file not in copied]:
+        view = last_copy.View(charm.unit.name, hook_facts.goal_state(), app, None)
+        if view.goal is not None and (not view.staying or view.unit not in view.goal.named):
+            note = Code.BACKUPS_LOST(files=", ".join(plain(file.name) for file in files))
+            logger.error("%s", note)
+            return note
+        if last_problem is None:
+            charm.unit.status = unit_status.of(Code.COPYING_BACKUPS())
+        refusals = _copy_backups(view, files)
+        copied.update(file for file in files if file not in refusals)
+        if not refusals:
+            continue  # A scheduled backup may have finished in the meantime.
+        file, reason = next(iter(refusals.items()))
+        problem = Code.BACKUPS_NOT_COPIED(
+            count=len(refusals), file=plain(file.name), detail=reason, directory=paths.BACKUPS
+        )
+        if problem != last_problem:
+            logger.warning("unit status: %s", problem)
+            charm.unit.status = unit_status.of(last_problem := problem)
+        if time.monotonic() >= deadline:
+            raise RemovalBlocked(f"{charm.unit.name}: {problem}")
+        time.sleep(BACKUP_RETRY_SECONDS)
+    return None
+
+
+def _copy_backups(view: last_copy.View, files: Sequence[Path]) -> dict[Path, str]:
+    """Try once to copy each file to a unit that stays. Return the reason for each file that none has taken."""
     # Imported lazily because it loads asyncio and the TLS code, which other hooks don't need.
     from controller.unit import backup_handover
 
-    charm.unit.status = unit_status.of(Code.COPYING_BACKUPS())
-    view = last_copy.View(charm.unit.name, hook_facts.goal_state(), _read_app_bag(charm, relation), None)
     # Other units may have files with the same name, unless the charm has chosen it.
-    prefix = charm.unit.name.replace("/", "-")
-    new_names = {file: file.name if names.parse(file.name) else f"{prefix}-{file.name}" for file in files}
-    remaining = backup_handover.hand_over(paths.STATE_DIR, hook_facts.members(), new_names, view.staying_units)
-    if not remaining:
-        return None
-    note = Code.BACKUPS_LOST(files=", ".join(file.name for file in remaining))
-    logger.error("%s", note)
-    return note
+    prefix = view.unit.replace("/", "-")
+    new_names = {file: file.name if names.parse(file.name) else f"{prefix}-{plain(file.name)}" for file in files}
+    return backup_handover.hand_over(paths.STATE_DIR, hook_facts.members(), new_names, view.staying_units)
 
 
 def _read_view(unit: str, app: db_cluster.AppBag, refusal: str | None) -> last_copy.View:

@@ -44,9 +44,9 @@ def test_scheduled_backup_restores_into_same_and_new_cluster(client: Client):
     with ThreadPoolExecutor() as pool:
         started = pool.map(lambda unit: client.exec(unit, ["systemctl", "start", "ha-controller-backup"], 100), units)
         assert [done.returncode for done in started] == [0, 0, 0]
-    found = {unit: run(client, unit, "list-backups").get("backups", "") for unit in units}
-    ((maker, line),) = ((unit, lines) for unit, lines in found.items() if lines)
-    name = line.split()[0]
+    client.wait_settled(180)
+    (line,) = {run(client, unit, "list-backups")["backups"] for unit in units}
+    name, _, _, maker = line.split()
     assert name.endswith("-scheduled.tar")
     client.call("update-status", unit=maker)
     client.wait_settled(180)
@@ -82,7 +82,9 @@ def test_backups_survive_a_replacement_and_end_a_total_loss(client: Client, tmp_
 
     client.call("remove-unit", units=["controller/0"])
     client.wait(lambda status: charm_run.has_voters(status, 1), 120, "one voter")
-    assert name in run(client, "controller/1", "list-backups")["backups"]
+    assert {name, "controller-0-mine.tar"} <= set(run(client, "controller/1", "list-backups")["backups"].split())
+    control_socket = charm_run.state_dir(client, "controller/1") / unix_http.CONTROL
+    assert b"\nha_controller_backup_last_timestamp_seconds " in unix_http.request(control_socket, "GET", "/metrics")[1]
     assert (folder(1) / name).read_bytes() == (tmp_path / name).read_bytes()
     assert (folder(1) / "controller-0-mine.tar").read_bytes() == b"named by the operator"
 

@@ -269,11 +269,12 @@ def test_install_configure_and_repeat_a_job_and_copy_its_rows_back(client: Clien
     assert "1746329400" in terminal.type_on(UNIT, list_slots)
 
     section = "Copy a job's rows back"
-    terminal.type(*commands("backup", "Download a backup"))
+    (name,) = set(re.findall(r"\d{8}T[\w-]+\.tar", terminal.type(f"juju run {UNIT} create-backup")))
     terminal.type_on(UNIT, f"{sql} --write --yes 'DELETE FROM census'")
-    terminal.type_in_network(" && ".join(commands("backup", section)))
+    terminal.type(" && ".join(commands("backup", section)).replace("NAME", name))
+    terminal.type_in_network(" && ".join(commands("backup", section, 1)))
     terminal.type(f"juju scp rows.sql {UNIT}:/home/ubuntu/")
-    terminal.type_on(UNIT, f"cd /home/ubuntu && {block('backup', section, 1)}")
+    terminal.type_on(UNIT, f"cd /home/ubuntu && {block('backup', section, 2)}")
     assert "1746329400" in terminal.type_on(UNIT, list_slots)
 
 

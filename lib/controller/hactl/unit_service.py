@@ -37,7 +37,7 @@ def stopped(directories: Iterable[Path]) -> Iterator[None]:
         yield
         return
     state_dir = Path(os.environ[STATE_DIR])
-    owns_hold = hold.hold(state_dir)
+    owns_hold = hold.hold(state_dir, is_for_repair=True)
     try:
         with _exit_on_signals():
             _systemctl("stop")

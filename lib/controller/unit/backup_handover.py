@@ -20,18 +20,17 @@ from dbaccessor.support import natural_order
 
 logger = logging.getLogger(__name__)
 
-DEADLINE_SECONDS = 300.0
-# A receiver may be restarting, so try each one again after these pauses.
-PAUSES_SECONDS = (0.0, 1.0, 3.0)
 
+def hand_over(
+    state_dir: Path, members: Members, files: Mapping[Path, str], receivers: Mapping[str, str]
+) -> dict[Path, str]:
+    """Try once to copy each file to one of the `receivers`. Return the reason for each file that is left.
 
-def hand_over(state_dir: Path, members: Members, files: Mapping[Path, str], receivers: Mapping[str, str]) -> list[Path]:
-    """Copy each file to one of the `receivers`, and return the files that are left.
-
-    `files` has each file's name on the receiver. `receivers` are unit names by controller id.
+    `files` has each file's name on the receiver. `receivers` are unit names by controller id. A transfer has no overall
+    deadline, because a file may be large, but it fails when the receiver is silent.
     """
-    remaining = dict(files)
-    if receivers and (configuration := conf.written_conf(state_dir)) is not None:
+    refusals = dict.fromkeys(files, "no other unit is known to be running")
+    if (configuration := conf.written_conf(state_dir)) is not None:
         # A leaving unit no longer updates controller.conf, so only its node may know a new unit's address.
         addresses = {k.controller_id: k.address for k in members.known if k.address} | configuration.others
         dialer = dial.Dialer(
@@ -40,37 +39,31 @@ def hand_over(state_dir: Path, members: Members, files: Mapping[Path, str], rece
             timing.for_latency(configuration.network_latency_ms),
             keyring=tls_contexts.Keyring(state_dir / cert_files.DIRECTORY, configuration.controller_id),
         )
-        try:
-            asyncio.run(asyncio.wait_for(_send_all(dialer, remaining, receivers), DEADLINE_SECONDS))
-        except TimeoutError:
-            logger.warning("the backups were not all copied within %g s", DEADLINE_SECONDS)
-    return list(remaining)
+        asyncio.run(_send_all(dialer, files, receivers, refusals))
+    return refusals
 
 
-async def _send_all(dialer: dial.Dialer, remaining: dict[Path, str], receivers: Mapping[str, str]) -> None:
+async def _send_all(
+    dialer: dial.Dialer, files: Mapping[Path, str], receivers: Mapping[str, str], refusals: dict[Path, str]
+) -> None:
+    """Remove each file from `refusals` as soon as a unit has it, and otherwise record why it hasn't."""
     addresses = dialer.book.addresses
     caller = dialer.caller
-    dialer.caller = dial.Caller()  # This unit's epoch may be outdated, so first ask for the receiver's.
-    for pause_seconds in PAUSES_SECONDS:
-        await asyncio.sleep(pause_seconds)
-        for controller_id in natural_order.sort(receivers.keys() & addresses.keys()):
-            try:
-                answer = await dialer.ask(addresses[controller_id])
-                dialer.caller = dataclasses.replace(caller, epoch=answer.epoch)
-                await _send_to(dialer, answer.name, receivers[controller_id], remaining)
-            except (OSError, EOFError) as error:
-                logger.warning("cannot copy backups to %s: %s", receivers[controller_id], dial.describe(error))
-            if not remaining:
-                return
-
-
-async def _send_to(dialer: dial.Dialer, node_name: str, unit: str, remaining: dict[Path, str]) -> None:
-    """Remove each file from `remaining` as soon as the unit has it."""
-    for file, name in list(remaining.items()):
+    for controller_id in natural_order.sort(receivers.keys() & addresses.keys()):
+        unit = receivers[controller_id]
         try:
-            await backup_transfer.send(dialer, node_name, file, name)
-        except backup_transfer.Refused as error:
-            logger.warning("%s did not take the backup %s: %s", unit, file.name, error)
-        else:
-            logger.info("%s now has the backup %s", unit, name)
-            del remaining[file]
+            dialer.caller = dial.Caller()  # This unit's epoch may be outdated, so first ask for the receiver's.
+            answer = await dialer.ask(addresses[controller_id])
+            dialer.caller = dataclasses.replace(caller, epoch=answer.epoch)
+            for file in list(refusals):
+                try:
+                    await backup_transfer.send(dialer, answer.name, file, files[file])
+                except backup_transfer.Refused as error:
+                    refusals[file] = f"{unit}: {error}"
+                else:
+                    logger.info("%s now has the backup %s", unit, files[file])
+                    del refusals[file]
+        except (OSError, EOFError) as error:
+            refusals.update(dict.fromkeys(refusals, f"{unit}: {dial.describe(error)}"))
+        if not refusals:
+            return

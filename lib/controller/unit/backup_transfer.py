@@ -26,9 +26,9 @@ from dbaccessor.support import decoding, files, transports
 
 log = logging.getLogger(__name__)
 
-# A file is refused unless this much space stays free, because the database stops if its disk fills up. Snapshots and
-# the next backup need room in proportion to the data, whose size the backup shows.
-MIN_RESERVED_BYTES = 1 << 30
+# On the database's disk, a file is refused unless this much space stays free, because the database stops if that disk
+# fills up. The log needs room, and snapshots need it in proportion to the data, whose size the backup shows.
+MIN_RESERVED_BYTES = 256 << 20
 _RESERVED_COPIES: Final = 4
 _PART_BYTES: Final = 1 << 20
 _SILENCE_SECONDS: Final = 30.0
@@ -55,10 +55,15 @@ class Refused(Exception):
 
 @dataclass(frozen=True)
 class Receiver:
-    """Stores offered files in `directory`, unless the name is taken. `is_member` is false once this unit has left."""
+    """Stores offered files in `directory`, unless the name is taken.
+
+    `is_member` is false once this unit has left. `on_stored` is called after each new file.
+    """
 
     directory: Path
+    state_dir: Path
     is_member: Callable[[], bool]
+    on_stored: Callable[[], None]
 
     async def serve(self, stream: Stream) -> None:
         """Receive one file. Threads do the disk I/O, so that a slow backup disk cannot delay Raft's messages."""
@@ -79,9 +84,11 @@ class Receiver:
             raise Refused("the file name is not valid")
         if (path := self.directory / offer.name).exists():
             return _digest(path)
-        reserved_bytes = max(MIN_RESERVED_BYTES, _RESERVED_COPIES * offer.size)
-        if shutil.disk_usage(self.directory).free - offer.size < reserved_bytes:
-            raise Refused(f"less than {reserved_bytes >> 20} MiB would remain free in {self.directory}")
+        needed_bytes = offer.size
+        if self.directory.stat().st_dev == self.state_dir.stat().st_dev:
+            needed_bytes += max(MIN_RESERVED_BYTES, _RESERVED_COPIES * offer.size)
+        if shutil.disk_usage(self.directory).free < needed_bytes:
+            raise Refused(f"it needs {(needed_bytes >> 20) + 1} MiB free in {self.directory}")
         return None
 
     async def _store(self, stream: Stream, offer: Offer) -> str:
@@ -100,6 +107,7 @@ class Receiver:
                 await asyncio.to_thread(append, part)
             await asyncio.to_thread(stack.pop_all().close)
         log.info("stored a leaving unit's backup %s", offer.name)
+        self.on_stored()
         return digest.hexdigest()
 
 

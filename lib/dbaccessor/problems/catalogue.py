@@ -224,6 +224,8 @@ class Code(Definition):
         "put the data back, or use {recover}[is_new?{bootstrap}]")
     DATA_MISSING_EVERYWHERE = (LOCAL, BLOCKED, "the data is missing from every {noun}",
         "put it back, or use {recover}{bootstrap}")
+    NEW_CLUSTER_DUE = (LOCAL, WAITING, "every unit with the data was removed; waiting for a new, empty cluster",
+        "if this persists, see the other units' status")
     DATA_KEPT = (LOCAL, WAITING, "{detail}; it stays in place until the others have a leader",
         "start the other members, or put the correct files back; if neither is possible, use {recover}")
     DATA_DAMAGED = (LOCAL, WAITING, "the node cannot start on its data: {detail}",
@@ -414,7 +416,9 @@ class Code(Definition):
     LAST_COPY_NO_SUCCESSOR = (LOCAL, WAITING, _LAST_COPY + " waiting for [names?{names}|a new unit] to join",
         "if that fails, add another unit")
     COPYING_BACKUPS = (LOCAL, MAINTENANCE, "copying this unit's backups to the units that stay")
-    BACKUPS_LOST = (LOCAL, MAINTENANCE, "backups not copied to another unit, and lost with this machine: {files}")
+    BACKUPS_NOT_COPIED = (LOCAL, BLOCKED, "has the only copy of {count} backup{s}: {detail}",
+        "correct that, or move {file} out of {directory} with juju ssh")
+    BACKUPS_LOST = (LOCAL, MAINTENANCE, "no unit stays, so these backups are lost with this machine: {files}")
     DAEMON_STOPPED = (LOCAL, MAINTENANCE, "controllerd stopped")
     SERVICE_REMOVED = (LOCAL, MAINTENANCE, "{detail}")
 # fmt: on

@@ -153,6 +153,11 @@ def _has_lost_every_copy(view: View, conf: ControllerConf) -> bool:
     return conf.mode is Mode.CHARM and conf.bootstrapped and is_everywhere
 
 
+def _have_all_members_departed(conf: ControllerConf) -> bool:
+    """Return whether no remaining unit is a known member, in which case the charm bootstraps a new cluster."""
+    return {conf.bootstrap_controller, *conf.db_voters} <= set(conf.departed)
+
+
 def _leaders(view: View) -> list[Peer]:
     return [peer for peer in view.peers_with_data if peer.leader and peer.leader == peer.name]
 
@@ -219,6 +224,8 @@ def _decide_without_data(view: View, conf: ControllerConf) -> Action:
     had_data = conf.cluster_uuid in view.disk.past_cluster_uuids
     if is_designated and not conf.bootstrapped and not had_data and not view.peers_with_data:
         return Bootstrap(reasons.bootstrapping(conf))
+    if not had_data and _has_lost_every_copy(view, conf) and _have_all_members_departed(conf):
+        return Wait(LOST_DATA, Code.NEW_CLUSTER_DUE())
     if not conf.others:
         if conf.bootstrapped or had_data:
             return Wait(LOST_DATA, Code.DATA_MISSING_LAST_MEMBER(conf, cluster=conf.cluster_uuid, is_new=not had_data))

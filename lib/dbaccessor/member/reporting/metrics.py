@@ -139,7 +139,7 @@ def state_of(status: Status) -> Iterator[Metric]:
 def backup_metrics(times: BackupTimes) -> Iterator[Metric]:
     """Yield the times of this machine's last backup and of the next scheduled one, each only if it is known."""
     if times.last is not None:
-        help_text = "Time of this machine's last successful backup."
+        help_text = "Time of the last successful backup known to this machine."
         yield gauge("backup_last_timestamp_seconds", help_text, times.last.timestamp())
     if times.due is not None:
         help_text = "Time at which the next scheduled backup is due."

@@ -356,6 +356,8 @@ def test_dry_run_tells_a_cluster_that_nobody_has_used_from_one_with_a_row(cluste
 
     cluster.form(1)
     cluster.wait(lambda: cluster.status(0)["workers"]["ready"], "the workers have created their tables")
+    relation_user = {"user": "shop@relation", "password": "the password of a relation"}
+    cluster.wait(lambda: cluster.request(0, "POST", "/users/add-application", 20, relation_user)[0] == 200, "a user")
     assert is_unused()
 
     for sql in ("CREATE TABLE mine (n)", "INSERT INTO mine VALUES (1)"):

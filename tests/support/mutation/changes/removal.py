@@ -7,7 +7,7 @@ CHANGES = (
         "a leaving unit takes its backups with it",
         "backup.archives:local_files",
         "lambda: []",
-        "tests/unit/charm/removal/test_backups_of_a_leaving_unit.py::test_unit_names_the_backups_that_it_cannot_hand_over",
+        "tests/unit/charm/removal/test_backups_of_a_leaving_unit.py::test_unit_stays_while_no_other_unit_has_its_backups",
     ),
     Change(
         "the loss of all data leaves the application active",

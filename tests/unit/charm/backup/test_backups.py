@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import datetime
 import json
+import os
+import shutil
 from pathlib import Path
 
 import pytest
@@ -14,8 +16,8 @@ from backup import due_times, last_backup, names, scheduled
 from controller.unit import hold
 from controller.unit.failure import Failure
 from dbaccessor.state import backup_times
-from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
-from message_facts import has_facts
+from fakes.charm_machine import FOUNDED, OWN, Machine, relation, relation_of, state, with_relation
+from message_facts import has_facts, with_facts
 
 NIGHT = datetime.datetime(2026, 12, 21, 3, 30, tzinfo=datetime.UTC)
 UUID = "4f1c9a2e-0000-4000-8000-000000000000"
@@ -85,6 +87,42 @@ def test_a_backup_is_made_listed_and_offered_for_a_restore(unit: Machine):
     assert [backup["file"] for backup in json.loads(listed["json"])] == [file.name]
     with pytest.raises(testing.ActionFailed, match=r"no file .*/20261221T033000Z-4f1c9a2e-1.tar"):
         run(unit, "restore-backup", file="20261221T033000Z-4f1c9a2e-1.tar")
+
+
+def test_every_unit_knows_where_each_backup_is_and_when_the_last_was_made(unit: Machine):
+    paths.BACKUPS.mkdir()
+    (paths.BACKUPS / "control-7-before upgrade.bak").write_text("mine")
+    os.utime(paths.BACKUPS / "control-7-before upgrade.bak", (0, NIGHT.timestamp()))
+    with unit.controllerd:
+        out = unit.run(unit.context.on.action("create-backup"), state(relation(FOUNDED, OWN), "10.0.0.4/24"))
+    name = Path(unit.context.action_results["file"]).name
+    made_at = backup_times.read(paths.STATE_DIR).last
+    assert run(unit, "list-backups")["count"] == "2"
+    # Continue as a unit without backups, whose peer has published that databag.
+    shutil.rmtree(paths.BACKUPS)
+    (paths.STATE_DIR / backup_times.FILE_NAME).unlink()
+    unit.units(0, 1)
+    given = with_relation(out, local_unit_data={}, peers_data={1: relation_of(out).local_unit_data})
+
+    with unit.controllerd:
+        unit.run(unit.context.on.update_status(), given)
+        unit.run(unit.context.on.action("list-backups"), given)
+
+    lines = [f"{name}  6 bytes  control/1", "control-7-before upgrade.bak  4 bytes  control/1"]
+    assert unit.context.action_results["backups"].splitlines() == lines
+    assert backup_times.read(paths.STATE_DIR).last == made_at
+    for file, parameter in ((name, f"file={name}"), ("before upgrade.bak", "'file=control-7-before upgrade.bak'")):
+        with pytest.raises(testing.ActionFailed, match=with_facts("on control/1", parameter)):
+            unit.run(unit.context.on.action("restore-backup", params={"file": file}), given)
+
+
+def test_a_backup_with_the_operators_own_name_is_found_by_that_name(unit: Machine):
+    paths.BACKUPS.mkdir()
+    (paths.BACKUPS / "mine").touch()
+    set_hactl('for file; do :; done; echo "hactl: cannot read $file" >&2; exit 1')
+
+    with pytest.raises(testing.ActionFailed, match=f"cannot read {paths.BACKUPS}/mine"):
+        run(unit, "restore-backup", file="mine")
 
 
 def test_next_backup_deletes_leftovers_of_an_interrupted_one(unit: Machine):

@@ -5,10 +5,12 @@ from __future__ import annotations
 import os
 import signal
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from controller.hactl import unit_service
+from controller.node import Node
 from controller.unit import hold
 
 
@@ -45,6 +47,15 @@ def test_service_is_held_while_stopped_and_started_afterwards(unit: Unit):
 
     assert unit.calls == ["stop held", "start free"]
     assert unit_service.next_step() == "controllerd has been started"
+
+
+@pytest.mark.parametrize(("is_operators", "absence"), [(False, "restart"), (True, "hold")])
+def test_other_units_advise_start_service_only_for_an_operators_hold(unit: Unit, is_operators, absence):
+    if is_operators:
+        hold.hold(unit.state_dir)
+
+    with unit_service.stopped([unit.state_dir]):
+        assert Node._absence(SimpleNamespace(state_dir=unit.state_dir)) == absence
 
 
 def test_a_service_that_an_operator_holds_stays_stopped(unit: Unit):

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import os
 import socket
+from pathlib import Path
 
 import pytest
 
@@ -22,7 +23,9 @@ def directory(tmp_path, monkeypatch):
     return tmp_path / "backups"
 
 
-def transfer(directory, name="a.tar", *, is_member=True, before_sending=lambda: None):
+def transfer(
+    directory, name="a.tar", *, is_member=True, before_sending=lambda: None, state_dir=None, on_stored=lambda: None
+):
     near, far = socket.socketpair()
 
     class Dialer:
@@ -32,7 +35,8 @@ def transfer(directory, name="a.tar", *, is_member=True, before_sending=lambda: 
             return reader, writer
 
     async def play():
-        receiving = asyncio.create_task(Receiver(directory, lambda: is_member).serve(Stream(far)))
+        receiver = Receiver(directory, state_dir or directory, lambda: is_member, on_stored)
+        receiving = asyncio.create_task(receiver.serve(Stream(far)))
         try:
             await backup_transfer.send(Dialer(), "node", directory.parent / "source", name)
         finally:
@@ -73,6 +77,15 @@ def test_file_that_could_fill_the_disk_is_refused(directory, monkeypatch):
         transfer(directory)
 
     assert not any(directory.iterdir())
+
+
+def test_a_separate_disk_needs_no_reserve_and_the_charm_hears_of_the_file(directory, monkeypatch):
+    monkeypatch.setattr(backup_transfer, "MIN_RESERVED_BYTES", 1 << 60)
+    stored = []
+
+    transfer(directory, state_dir=Path("/proc"), on_stored=lambda: stored.extend(directory.iterdir()))
+
+    assert stored == [directory / "a.tar"]
 
 
 def test_unit_that_has_left_meanwhile_does_not_count_as_a_copy(directory):

@@ -53,6 +53,16 @@ def test_data_is_lost_only_if_every_unit_reports_that_it_has_none(disk: Disk, ot
     assert (action.topic == "lost-data") == is_lost
 
 
+@pytest.mark.parametrize(("voters", "level"), [(("7", "8"), "waiting"), (("1", "7"), "blocked")])
+def test_new_units_wait_for_the_charm_after_every_member_was_removed(voters, level):
+    after_loss = conf(bootstrapped=True, bootstrap_controller="7", departed=("7", "8"), db_voters=voters)
+
+    action = decide(View(conf=after_loss, peers=(blank("1"), blank("2"))))
+
+    assert action.problem.level == level
+    assert ("remove the old ones" in action.remedy) == (level == "blocked")
+
+
 def test_missing_configuration_waits_unless_the_node_already_runs():
     assert decide(View(conf=None)).topic == "bind-address"  # type: ignore[union-attr]
     assert isinstance(decide(View(conf=None, disk=GOOD, running=LONELY)), Serve)

@@ -28,7 +28,7 @@ from dbaccessor.member.policy.decide import decide
 from dbaccessor.member.policy.situation import Disk, Peer, Running, View
 from dbaccessor.state.identity import Identity
 from samples import rewording
-from samples.situations import ALONE, E1, E1_OTHER, E2, GOOD, LAST, ME, NAMED, NAMES, conf, member
+from samples.situations import ALONE, E1, E1_OTHER, E2, GOOD, LAST, ME, NAMED, NAMES, blank, conf, member
 
 
 def disk(**changes: object) -> Disk:
@@ -100,6 +100,7 @@ TWO = (Peer("2", silent_seconds=10.0), member("2"), member("2", leader=NAMES[1])
 
 
 def views() -> Iterator[View]:
+    yield View(conf=conf(bootstrap_controller="7", departed=("7",), db_voters=()), peers=(blank("1"), blank("2")))
     for c, d, (first, second) in itertools.product(CONFS, DISKS, itertools.product(ONE, TWO)):
         view = View(conf=c, disk=d, peers=(first, second), members=NAMES, recorded_generation=3)
         yield view
@@ -177,6 +178,12 @@ TABLE: tuple[tuple[type, str, str, Callable[[View], bool]], ...] = (
         "lost-data",
         "cluster .* exists, but its data is missing from this controller, which is the last one",
         lambda v: not v.disk.has_files and not own(v).others,
+    ),
+    (
+        Wait,
+        "lost-data",
+        "every unit with the data was removed; waiting for a new, empty cluster",
+        lambda v: not v.disk.has_files and not holders(v) and own(v).bootstrap_controller in own(v).departed,
     ),
     (Wait, "lost-data", "the data is missing from every controller", lambda v: not v.disk.has_files and not holders(v)),
     (Wait, "data", "the data of .* is missing, and the others have no leader", lambda v: not v.disk.has_files),
