@@ -310,7 +310,7 @@ def test_released_members_keep_their_shared_commits_and_their_redirected_paths(t
     lines = check_members_with_snapshots(tmp_path, 6, "8a62d450e00edb2c", "1-51CCBC7200B4", answers)
 
     assert "redirected buy café False" in lines
-    assert not list(program.iterdir())
+    assert sorted(path.name for path in program.iterdir()) == ["notes.db", "unused.db-wal"]
 
 
 def test_members_from_0_11_0_keep_their_commit_index(tmp_path: Path):
