@@ -169,3 +169,23 @@ def test_a_service_fails_if_sitecustomize_does(tmp_path, folder, mistake):
 
     assert done.returncode == 1, done.stderr
     assert not (tmp_path / "wiki.db").exists()
+
+
+@pytest.mark.needs("sqlite3")
+def test_merging_a_file_keeps_the_counters_of_the_other_tables(tmp_path):
+    (command,) = re.findall(r"`(sqlite3 cache\.db .*?)`", (ROOT / "docs/how-to/sqlite3.md").read_text())
+    create = "CREATE TABLE {0} (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO {0} VALUES (7)".format
+    with contextlib.closing(sqlite3.connect(tmp_path / "cache.db")) as file:
+        file.executescript(create("cache"))
+    try:
+        db = dbaccessor.connect(tmp_path / "data", f"{NETWORK}9", autocommit=True)
+        db.executescript(f"{create('orders')}; DELETE FROM orders")
+
+        subprocess.run(
+            ["sh", "-c", command], cwd=tmp_path, env={"PATH": f"{Path(sys.executable).parent}:/usr/bin"}, check=True
+        )
+
+        for table in ("orders", "cache"):
+            assert db.execute(f"INSERT INTO {table} DEFAULT VALUES").lastrowid == 8
+    finally:
+        dbaccessor.close_all()
