@@ -22,7 +22,7 @@ from dbaccessor.dqlite import node as dqlite_node
 from dbaccessor.dqlite import node_dir
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.workarounds import data_copy, new_term
-from dbaccessor.member import epoch_inquiry
+from dbaccessor.member import epoch_inquiry, lost_writes
 from dbaccessor.member.commit_barrier import CommitBarrier
 from dbaccessor.member.monitor import Monitor
 from dbaccessor.member.node_manager import NodeManager
@@ -131,16 +131,23 @@ class Executor:
             case actions.Supersede():
                 await self._supersede(action.epoch)
             case actions.PutAside():
-                await self.stop_node()
-                if self.store.has_files():
-                    self.store.require_replaceable_data()
-                if action.leader:
-                    await self.commit_barrier.require(action.leader)
-                aside_dir = await _finish_in_thread(self.store.put_aside, action.reason)
-                self._forget_identity()
-                log.warning("data put aside in %s: %s", aside_dir, action.reason)
+                await self._put_aside(action)
             case actions.Reconfigure():
                 await self.become_single_member(action)
+
+    async def _put_aside(self, action: actions.PutAside) -> None:
+        await self.stop_node()
+        if self.store.has_files():
+            self.store.require_replaceable_data()
+        if action.leader:
+            await self.commit_barrier.require(action.leader)
+            leader = next((a for a in self.monitor.cluster_view().answers.values() if a.name == action.leader), None)
+            if await lost_writes.exist(self.store, self.monitor.identity, self.dialer, leader):
+                log.error("%s lacks acknowledged writes that this member has", action.leader)
+                await _finish_in_thread(self.store.mark_lost_writes)
+        aside_dir = await _finish_in_thread(self.store.put_aside, action.reason)
+        self._forget_identity()
+        log.warning("data put aside in %s: %s", aside_dir, action.reason)
 
     async def _inquire(self) -> None:
         identity = self.monitor.identity

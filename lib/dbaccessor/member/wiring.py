@@ -273,6 +273,7 @@ class Parts:
             wal=self._wal,
             drain=self.proxy.drain,
             write_locks=lambda view: held_locks.collect(view, self.proxy.admitted),
+            lost_writes=self.store.lost_writes,
             database_sizes=self.database_sizes,
             status_record=self.status_record,
             cluster_view=self.cluster_view,

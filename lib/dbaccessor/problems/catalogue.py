@@ -217,6 +217,8 @@ class Code(Definition):
     DATA_LOST_BRIEF = (LOST_DATA, BLOCKED, _DATA_LOST, _RESTORE_OR_ACCEPT)
     DATA_LOST_AND_MORE = (LOST_DATA, BLOCKED, f"{_DATA_LOST} ({POINTER}); {{detail}}",
         f"for the lost data, {_RESTORE_OR_ACCEPT}")
+    WRITES_ROLLED_BACK = (LOST_DATA, ACTIVE, "a rollback lost acknowledged writes that only {name} has",
+        "to go back to them, run {recover} there on {directory}; to continue without them, move that directory away")
     DATA_MISSING = (LOCAL, WAITING, "the data of {name} is missing, and the others have no leader",
         "put the data back, or start one of the others; if all have put their data aside, use {recover}")
     DATA_MISSING_LAST_MEMBER = (LOCAL, BLOCKED,

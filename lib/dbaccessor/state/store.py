@@ -26,6 +26,7 @@ STAGING = "dqlite.new"
 UNPACKED = "dqlite.unpacked"
 ASIDE = "aside"
 SUMS = "SHA256SUMS"
+LOST_WRITES = "lost-writes"
 
 
 class Store(StateReader):
@@ -165,6 +166,17 @@ class Store(StateReader):
         # Remove the stale SHA256SUMS that earlier versions left here when they undid a change.
         (self.data_dir / SUMS).unlink(missing_ok=True)
         return node_dir.put_aside(self.data_dir, self.state_dir / ASIDE, reason)
+
+    def mark_lost_writes(self) -> None:
+        """Record that the data, which is about to be put aside, has acknowledged writes that the cluster lacks."""
+        files.replace(self.data_dir / LOST_WRITES, b"")
+
+    def lost_writes(self) -> str:
+        """Return the oldest directory under aside/ that `mark_lost_writes` has marked, or "" if there is none."""
+        try:
+            return min((str(marker.parent) for marker in (self.state_dir / ASIDE).glob(f"*/{LOST_WRITES}")), default="")
+        except OSError:
+            return ""  # `disk_health` reports a failing disk.
 
     def delete_unfinished_data(self) -> None:
         """Delete a data directory from which no node has ever served."""

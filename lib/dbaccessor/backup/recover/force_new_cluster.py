@@ -27,7 +27,7 @@ from dbaccessor.network.tls import cert_files, tls_contexts
 from dbaccessor.state import directory_lock, disk_changes
 from dbaccessor.state.identity import Identity, Known, Tentative, controller_of, new_epoch
 from dbaccessor.state.reading import NewerFile
-from dbaccessor.state.store import Store
+from dbaccessor.state.store import LOST_WRITES, Store
 
 
 class CannotRecover(RuntimeError):
@@ -161,7 +161,10 @@ def execute(plan: Plan, where: Target, statements: Sequence[amendments.Statement
     number = max([plan.epoch_number, *(n + 1 for n in used_numbers)])
     failure = f"{chosen.path} cannot be recovered"
     origin = chosen.identity.cluster_uuid if chosen.identity is not None else ""
-    return begin_anew(where, "recover", number, build, failure, origin, chosen.log.index)
+    recovered = begin_anew(where, "recover", number, build, failure, origin, chosen.log.index)
+    with contextlib.suppress(OSError):  # There is usually no marker, and the directory may be read-only.
+        (chosen.data_dir / LOST_WRITES).unlink()
+    return recovered
 
 
 def begin_anew(

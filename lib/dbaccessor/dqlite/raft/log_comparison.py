@@ -15,6 +15,7 @@ from pathlib import Path
 
 from dbaccessor.dqlite.raft import disk_log, file_format, membership
 from dbaccessor.dqlite.raft.entries import Entry as Entry
+from dbaccessor.dqlite.raft.entries import LastEntry
 from dbaccessor.dqlite.raft.file_format import Batch, Listing
 
 # Try this many times to read a log. A read can fail while a running node renames a segment or writes its last entry.
@@ -27,6 +28,8 @@ _MAX_UNCOMMITTED = 64
 _MAX_AFTER_A_STOP = 4
 # When a whole cluster restarts, its raft term jumps to a new multiple of this number. Each election then adds one.
 TERMS_OF_A_START = 1 << 16
+
+Ask = Callable[[int], Awaitable[Entry | None]]
 
 
 def find(directory: Path, index: int) -> Entry | None:
@@ -77,9 +80,7 @@ def _entries(directory: Path, listing: Listing, index: int) -> Iterator[tuple[in
                     position += 1
 
 
-async def contradiction(
-    directory: Path, name: str, ask: Callable[[int], Awaitable[Entry | None]], commit_index: int = 0
-) -> str | None:
+async def contradiction(directory: Path, name: str, ask: Ask, commit_index: int = 0) -> str | None:
     """Return why the stopped node `name` must not follow the current leader, or None if it may.
 
     `ask` returns what `find` returns for the leader's log, or None if the leader's version cannot answer.
@@ -90,6 +91,23 @@ async def contradiction(
         return None
     if await asyncio.to_thread(membership.voters, directory) == (name,):
         return "its log lists no other voter, but another node is the leader"
+    if await _diverges(directory, last, ask, commit_index):
+        return "its log contradicts the leader's log, which can happen after a disk is reverted to an earlier state"
+    return None
+
+
+async def has_lost_commits(directory: Path, ask: Ask, commit_index: int) -> bool:
+    """Return whether the leader lacks entries that the stopped node knows to be committed.
+
+    Unlike `contradiction`, this ignores all later entries, which an ordinary power cut can leave behind.
+    """
+    last = await asyncio.to_thread(disk_log.last_entry_on_disk, directory)
+    index = max(commit_index, Listing.of(directory).snapshot[1])
+    return last is not None and index > 0 and await _diverges(directory, LastEntry(last.term, index), ask, index)
+
+
+async def _diverges(directory: Path, last: LastEntry, ask: Ask, commit_index: int) -> bool:
+    """Return whether the log up to `last` differs from the leader's by more than an uncommitted tail."""
     # All entries in a snapshot were committed.
     snapshot_term, snapshot_index, *_ = Listing.of(directory).snapshot
     index = last.index
@@ -99,7 +117,7 @@ async def contradiction(
         if leader_entry is not None and leader_entry.term // TERMS_OF_A_START != last.term // TERMS_OF_A_START:
             limit = _MAX_AFTER_A_STOP
         if leader_entry is None and index == last.index:
-            return None  # The leader has this entry only in a snapshot, and will send the snapshot.
+            return False  # The leader has this entry only in a snapshot, and will send the snapshot.
         if leader_entry is None or leader_entry.index < snapshot_index:
             break
         local_entry = await asyncio.to_thread(find, directory, leader_entry.index)
@@ -107,14 +125,14 @@ async def contradiction(
         if leader_entry.index == snapshot_index and local_position != (snapshot_index, snapshot_term):
             local_entry = None  # The snapshot has replaced this entry's segment, which the next start removes.
         if local_entry is None and leader_entry.index > snapshot_index:
-            return None  # The node's own log is unreadable. Let the node start: the library will report why.
+            return False  # The node's own log is unreadable. Let the node start: the library will report why.
         if local_entry is None or local_entry.term == leader_entry.term:
             if (
                 leader_entry.term == snapshot_term
                 if local_entry is None
                 else local_entry.checksum == leader_entry.checksum
             ):
-                return None
+                return False
             break
         index = (local_entry if local_entry.term > leader_entry.term else leader_entry).begin - 1
-    return "its log contradicts the leader's log, which can happen after a disk is reverted to an earlier state"
+    return True

@@ -22,6 +22,7 @@ from prometheus_client.metrics_core import (
 )
 
 from dbaccessor.client.instruments import Namespace
+from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.backup_times import BackupTimes
 from dbaccessor.status import Cluster, DatabaseSize, Status
 from dbaccessor.support.sanitize import plain
@@ -179,8 +180,8 @@ def _cluster_metrics(cluster: Cluster | None) -> Iterator[Metric]:
         "db_quorum_margin", "Number of voters that can fail without losing the quorum, or -1 if it is lost.", margin
     )
     yield gauge("db_commit_stall_seconds", "How long commits have been stalled, or 0 if they are not.", stalled_seconds)
-    is_data_lost = int(cluster is not None and bool(cluster.data_lost_on))
-    yield gauge("db_data_lost", "1 while the loss of all data has been neither repaired nor accepted.", is_data_lost)
+    is_data_lost = int(cluster is not None and (bool(cluster.data_lost_on) or cluster.has(Code.WRITES_ROLLED_BACK)))
+    yield gauge("db_data_lost", "1 while a loss of data has been neither repaired nor accepted.", is_data_lost)
     yield gauge("db_epoch", "Number of forced reconfigurations of the cluster.", epoch)
     yield gauge(
         "db_dropped", "Members dropped by a forced reconfiguration that the cluster has not yet refused.", dropped_count

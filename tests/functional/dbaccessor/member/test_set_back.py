@@ -11,6 +11,7 @@ import pytest
 
 from clusters.loopback import Cluster
 from clusters.offline import database, hactl, insert, lead, rows
+from controller.unit import unix_http
 from dbaccessor import errors
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.modes import Mode
@@ -23,6 +24,15 @@ pytestmark = pytest.mark.long
 
 def whole(cluster: Cluster) -> bool:
     return cluster.serving(0, 1, 2) and all(cluster.role_counts(n) == (3, 0, 0) for n in range(3))
+
+
+def reports_lost_writes(cluster: Cluster, n: int) -> bool:
+    shown = cluster.status(n).get("cluster") or {}
+    return shown.get("health") == "degraded" and any(p["code"] == "writes-rolled-back" for p in shown["problems"])
+
+
+def is_healthy(cluster: Cluster, n: int) -> bool:
+    return (cluster.status(n).get("cluster") or {}).get("health") == "healthy"
 
 
 @pytest.mark.parametrize("returns", ["the leader", "a follower"])
@@ -59,6 +69,7 @@ def test_returning_member_takes_the_rows_of_two_rolled_back_members(cluster: Clu
     cluster.start(*(n for n in range(3) if not cluster.alive(n)))
     cluster.wait(lambda: whole(cluster) and cluster.epoch(0) == 2, "the others have joined it")
     assert rows(cluster, range(3)) == [1, *range(10, 20)]
+    cluster.wait(lambda: all(is_healthy(cluster, n) for n in range(3)), "the recovery has ended the loss")
 
 
 @pytest.mark.parametrize("frozen", ["the leader", "a follower"])
@@ -87,6 +98,7 @@ def test_frozen_member_takes_the_rows_of_two_rolled_back_members(cluster: Cluste
 
     cluster.wait(lambda: list(cluster.state_dir(third).glob("aside/*")), "it has put its log aside")
     cluster.wait(lambda: whole(cluster), "it has its vote again")
+    assert reports_lost_writes(cluster, third)
     for n in range(3):
         asyncio.run(lead(cluster, n))
         assert rows(cluster, range(3)) == list(range(1, 20)), f"controller {n} leads"
@@ -96,8 +108,8 @@ def recorded_index(cluster: Cluster, n: int) -> int:
     return commit_record.read(cluster.state_dir(n), Store(cluster.state_dir(n)).identity()).index
 
 
-@pytest.mark.parametrize("starts", ["after the election", "before the election"])
-def test_single_commit_that_two_rolled_back_members_lack_is_put_aside(cluster: Cluster, starts: str):
+def lose_a_commit(cluster: Cluster) -> None:
+    """Stop all three controllers, and roll 0 and 1 back so that only controller 2 has row 2."""
     cluster.form(3)
     insert(cluster, range(3), [1])
     for n in (0, 1):
@@ -109,6 +121,11 @@ def test_single_commit_that_two_rolled_back_members_lack_is_put_aside(cluster: C
     cluster.kill(0, 1, 2)
     for n in (0, 1):
         cluster.set_back(n)
+
+
+@pytest.mark.parametrize("starts", ["after the election", "before the election"])
+def test_single_commit_that_two_rolled_back_members_lack_is_put_aside(cluster: Cluster, starts: str):
+    lose_a_commit(cluster)
     if starts == "before the election":  # Its node is then running, and has had no leader to compare its log with.
         (cluster.root / "2.log").unlink()
         cluster.start(2)
@@ -124,6 +141,7 @@ def test_single_commit_that_two_rolled_back_members_lack_is_put_aside(cluster: C
 
     cluster.wait(lambda: whole(cluster), "it has its vote again")
     assert rows(cluster, range(3)) == [1]
+    assert reports_lost_writes(cluster, 2)
     (kept,) = (cluster.state_dir(2) / "aside").iterdir()
     cluster.kill(0, 1, 2)
     command = block("recover", "Roll back a disk").replace("OLD", f"DIR/aside/{kept.name}")
@@ -131,6 +149,25 @@ def test_single_commit_that_two_rolled_back_members_lack_is_put_aside(cluster: C
     assert done.returncode == 0, done.stdout + done.stderr
     cluster.start(2)
     assert rows(cluster, [2]) == [1, 2]
+
+
+def test_cluster_is_degraded_until_the_lost_writes_are_moved_away(cluster: Cluster):
+    lose_a_commit(cluster)
+    cluster.start(0, 1)
+    cluster.wait(lambda: cluster.serving(0, 1), "the two continue")
+    cluster.start(2)
+    cluster.wait(lambda: whole(cluster), "it has its vote again")
+    cluster.kill(2)
+
+    cluster.start(2)
+
+    cluster.wait(lambda: whole(cluster) and reports_lost_writes(cluster, 2), "it still reports the loss")
+    (kept,) = (cluster.state_dir(2) / "aside").iterdir()
+    assert str(kept) in cluster.status(2)["cluster"]["advice"]
+    metrics = unix_http.request(cluster.state_dir(2) / "control.socket", "GET", "/metrics")[1]
+    assert b"ha_controller_db_data_lost 1.0" in metrics
+    kept.rename(cluster.root / "kept")
+    cluster.wait(lambda: all(is_healthy(cluster, n) for n in range(3)), "the loss is accepted")
 
 
 @pytest.mark.parametrize("has_uncommitted_entry", [False, True])
@@ -195,6 +232,7 @@ def test_first_member_rolled_back_to_single_member_state_rejoins(cluster: Cluste
     cluster.wait(lambda: whole(cluster), "it has its vote again")
     assert "its log lists no other voter" in (cluster.root / "0.log").read_text(), "the founder must never lead alone"
     assert rows(cluster, range(3)) == [1, 2, 3]
+    cluster.wait(lambda: is_healthy(cluster, 0), "the data that it has put aside is harmless")
 
 
 def test_status_names_members_running_on_replaced_disks_and_its_remedy_works(tmp_path):

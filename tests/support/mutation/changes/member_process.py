@@ -51,6 +51,13 @@ CHANGES = (
         "tests/unit/dbaccessor/state/test_commit_record.py::test_leader_may_only_overwrite_entries_after_the_record",
     ),
     Change(
+        "the cluster is healthy although acknowledged writes exist only in aside/",
+        "dbaccessor.member.reporting.status_document:_add_lost_writes",
+        "lambda verdict, *_: verdict",
+        "tests/unit/dbaccessor/member/reporting/test_status_document.py"
+        "::test_cluster_is_degraded_while_acknowledged_writes_are_only_in_aside",
+    ),
+    Change(
         "a member starts with a secret that every user can read",
         "dbaccessor.authority:_is_open_to_all_users",
         "lambda _: False",

@@ -78,6 +78,18 @@ def test_log_that_ends_before_the_node_joined_adds_no_members(store):
     assert store.members().known == ()
 
 
+def test_only_marked_data_in_aside_has_lost_writes(store):
+    store.make_data_dir(7)
+    store.put_aside("damaged")
+    store.make_data_dir(8)
+    store.mark_lost_writes()
+    assert store.lost_writes() == ""
+
+    kept = store.put_aside("rolled back")
+
+    assert store.lost_writes() == str(kept)
+
+
 def test_empty_store_returns_defaults_without_an_error(store):
     assert store.identity() is None
     assert store.members() == Members()

@@ -134,3 +134,23 @@ def test_leader_must_not_replace_an_entry_up_to_the_commit_index(tmp_path: Path,
     reason = contradiction(write(tmp_path / "own", "1a 1b 1c"), write(tmp_path / "leader", leader), commit_index)
 
     assert bool(reason) is kept
+
+
+@pytest.mark.parametrize(
+    ("own", "leader", "commit_index", "is_lost"),
+    [
+        ({"log": "1a 1b 1c"}, {"log": "1a 1b 2c"}, 3, True),
+        ({"log": "1a 1b 1x"}, {"log": "1a 1b 1c"}, 3, True),
+        ({"log": "1a 1b 1c", "snapshot": 3}, {"log": "1a 2b 2c"}, 0, True),
+        ({"log": "1a" + 70 * " 1b"}, {"log": "1a 2c 2d"}, 1, False),
+        ({"log": "1a 1b"}, {"log": "2d 2e", "first": 9, "snapshot": 9}, 2, False),
+    ],
+    ids=["replaced", "replaced in the same term", "in a snapshot", "a long uncommitted tail", "compacted"],
+)
+def test_only_committed_entries_count_as_lost(tmp_path: Path, own, leader, commit_index: int, is_lost: bool):
+    own_dir, leader_dir = write(tmp_path / "own", **own), write(tmp_path / "leader", **leader)
+
+    async def ask(index: int) -> log_comparison.Entry | None:
+        return log_comparison.find(leader_dir, index)
+
+    assert asyncio.run(log_comparison.has_lost_commits(own_dir, ask, commit_index)) is is_lost

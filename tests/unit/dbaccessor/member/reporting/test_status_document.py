@@ -111,6 +111,7 @@ def section_of(view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
         wal=SimpleNamespace(frames=None),
         status_record=SimpleNamespace(section=lambda: typed({"state": "serving", "waits": more.get("waits", ())})),
         cluster_view=lambda: view,
+        lost_writes=lambda: more.get("lost_writes", ""),
     )
     return document.build().cluster
 
@@ -386,3 +387,11 @@ def test_rewording_changes_no_health_level_or_order(monkeypatch: pytest.MonkeyPa
     assert after == before
     assert set(new_texts) != set(old_texts)
     assert {level for *_, shown in before for level, _ in shown} == {"active", "waiting", "blocked"}
+
+
+@pytest.mark.parametrize("answering", [{0, 1, 2}, {0, 1}])
+def test_cluster_is_degraded_while_acknowledged_writes_are_only_in_aside(answering):
+    health, problem, advice = told(answering, LEADER, lost_writes="/state/aside/old")
+
+    assert health == "degraded"
+    assert "only controller 0 has" in problem + advice and "/state/aside/old" in advice
