@@ -271,7 +271,7 @@ class Code(Definition):
     SEVERAL_CLUSTERS = (LOCAL, WAITING, "{noun} {ids} have the data of {total} clusters with the same name",
         _CORRECT_LIST)
     CLAIMED = (LOCAL, WAITING, "this {noun} started its own cluster,"
-        " but {noun} {id} of another cluster with the same certificate authority counts it as a member",
+        " but {noun} {id} of another cluster counts it as a member",
         "to join that cluster, stop this member, move its state directory away,"
         " and start it with that cluster's member list;"
         " to keep this data as a separate cluster, stop this member and use dbaccessor recover")
