@@ -105,6 +105,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     dropped: tuple[str, ...] = ()
     changes: Changes | None = None
     version: str = ""
+    restarts: tuple[LastEntry, ...] = ()  # Set if the purpose is "raft".
 
 
 class RolesReport(msgspec.Struct, frozen=True, rename="kebab"):
@@ -148,6 +149,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
       that it refuses (`dbaccessor.member.address_watch`).
     - `changes`: the members that commands have added or removed; None if the controller does not follow commands.
     - `entry`: the entry that the Hello asks for (`dbaccessor.dqlite.raft.log_comparison`).
+    - `restarts`: where the log continued after each restart of the whole cluster (`dbaccessor.dqlite.raft.restarts`).
+    - `lost_writes`: a directory under aside/ with acknowledged writes that the cluster lacks, or "".
     - `tentative_epoch`: the epoch that the controller wants to announce (`dbaccessor.member.policy.tentative_epoch`).
     - `backup`: the digest of the backup from which the controller started its epoch, or "".
     - `had_leader`: true if the node has had a leader within the last ten seconds.
@@ -193,6 +196,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     # In the JSON, this field is still called "bereft-at", because 0.10.0 knows only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
     entry: Entry | None = None
+    restarts: tuple[LastEntry, ...] = ()
+    lost_writes: str = ""
     changes: Changes | None = None
     address: str = ""
     process: str = ""
