@@ -61,11 +61,11 @@ class CommitBarrier:
             async def ask(index: int) -> log_comparison.Entry | None:
                 return (await self.dialer.ask(address, index)).entry
 
-            if not await log_comparison.contradiction(directory, identity.name, ask, commit_index):
+            if not await log_comparison.contradiction(directory, identity.name, ask, commit_index, leader.restarts):
                 return None
             # A deposed leader has an old log. The commit proves that this leader's log is current, so compare again.
             await self.require(leader.name)
-            return await log_comparison.contradiction(directory, identity.name, ask, commit_index)
+            return await log_comparison.contradiction(directory, identity.name, ask, commit_index, leader.restarts)
         hold_seconds = self.dialer.timing.hold_seconds
         peers = self.peers.peers(ClusterIdentity(identity.cluster_uuid))
         pending_ids = [p.controller_id for p in peers if not p.answers and (p.silent_seconds or 0.0) < hold_seconds]

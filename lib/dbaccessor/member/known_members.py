@@ -7,6 +7,7 @@ import logging
 
 import msgspec
 
+from dbaccessor.dqlite.raft.entries import LastEntry
 from dbaccessor.state.identity import Identity, Known, Members
 from dbaccessor.state.store import Store
 
@@ -54,6 +55,11 @@ class KnownMembers:
     def dropped(self) -> tuple[Known, ...]:
         """Return the members that a forced reconfiguration dropped, and that may not know of the new epoch yet."""
         return tuple(k for k in self.members.known if k.dropped)
+
+    def restarts(self, identity: Identity | None) -> tuple[LastEntry, ...]:
+        """Return the restarts in this identity's epoch. The terms of other epochs are not comparable."""
+        saved = self.members.restarts
+        return saved.entries if saved is not None and identity is not None and saved.epoch == identity.epoch else ()
 
     def save(
         self, *, generation: int = 0, recorded: int = 0, recorded_by: tuple[str, ...] = (), **changes: object

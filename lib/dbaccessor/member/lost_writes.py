@@ -32,7 +32,7 @@ async def exist(store: Store, identity: Identity | None, dialer: Dialer, leader:
             raise errors.NotReady(f"this node is keeping its data because {leader.name} has stopped")
         return answer.entry
 
-    return await log_comparison.has_lost_commits(store.data_dir, ask, commit_index)
+    return await log_comparison.has_lost_commits(store.data_dir, ask, commit_index, leader.restarts)
 
 
 def _read_commit_index(store: Store, identity: Identity) -> int | None:

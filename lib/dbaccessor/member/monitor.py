@@ -138,6 +138,8 @@ class Monitor:
             copied=self._is_copy(),
             gave_up_data=self.identity is None and self.advertisement.cluster.name in self.roster.known.members.held,
             dropped=tuple(known.name for known in self.roster.known.dropped),
+            restarts=self.roster.known.restarts(self.identity),
+            lost_writes=self.store.lost_writes(),
         )
         self.advertisement.publish(state)
 

@@ -22,7 +22,7 @@ FILE_NAME: Final = "commit-index"
 
 def read(state_dir: Path, identity: Identity) -> Committed:
     """Return the committed part of this stopped node's log. It is empty if there is no valid record."""
-    recorded = _load(state_dir, identity)
+    recorded = load(state_dir, identity)
     # A leader can commit an entry that has not reached its own disk yet.
     last = disk_log.last_entry_on_disk(state_dir / DATA) if recorded.index else None
     return Committed() if last is None else Committed(min(recorded.index, last.index), recorded.term)
@@ -33,7 +33,7 @@ def save(state_dir: Path, identity: Identity, index: int) -> bool:
 
     Returns False after a failure, which is not logged because `disk_health` reports a failing disk.
     """
-    if index <= _load(state_dir, identity).index:
+    if index <= load(state_dir, identity).index:
         return True
     if (term := disk_log.stored_term(state_dir / DATA)) is None:
         return False
@@ -48,7 +48,8 @@ def save(state_dir: Path, identity: Identity, index: int) -> bool:
     return True
 
 
-def _load(state_dir: Path, identity: Identity) -> Committed:
+def load(state_dir: Path, identity: Identity) -> Committed:
+    """Return the record as it was saved. It is empty if it is invalid or belongs to another node."""
     with contextlib.suppress(OSError, ValueError), (state_dir / FILE_NAME).open("rb") as file:
         dqlite_id, epoch_number, index, term = map(int, file.readline().split())
         if (dqlite_id, epoch_number) == (identity.dqlite_id, identity.epoch.number):

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from dbaccessor.dqlite.raft.entries import LastEntry
 from dbaccessor.epoch import Epoch as Epoch
 from dbaccessor.support import decoding, natural_order
 
@@ -80,6 +81,13 @@ class Move(msgspec.Struct, frozen=True):
     address: str
 
 
+class Restarts(msgspec.Struct, frozen=True):
+    """The restarts of the whole cluster in one epoch (`dbaccessor.dqlite.raft.restarts`)."""
+
+    epoch: Epoch
+    entries: tuple[LastEntry, ...]
+
+
 class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """What this node remembers about all members.
 
@@ -109,6 +117,7 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     unheard: tuple[str, ...] = ()
     moved: dict[str, Move] = {}
     aliases: dict[str, str] = {}
+    restarts: Restarts | None = None
     schema: int = SCHEMA
 
 

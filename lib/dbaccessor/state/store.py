@@ -98,7 +98,9 @@ class Store(StateReader):
         members = self.recorded_members()
         cluster = identity.cluster_uuid if identity is not None else cluster_uuid
         held = tuple(dict.fromkeys((*members.held, cluster)))
-        reset_members = msgspec.structs.replace(members, role="", closed=0, held=held, foreign=(), unheard=())
+        reset_members = msgspec.structs.replace(
+            members, role="", closed=0, held=held, foreign=(), unheard=(), restarts=None
+        )
         if reset_members != members:
             self.save_members(reset_members)
         self._remove(DB_STATE)

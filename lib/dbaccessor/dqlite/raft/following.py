@@ -6,9 +6,10 @@ The node's proxy sees both the leaders' messages and the node's responses.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
-from dbaccessor.dqlite.raft.entries import Committed
+from dbaccessor.dqlite.raft import restarts
+from dbaccessor.dqlite.raft.entries import Committed, LastEntry
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, APPEND_ENTRIES_RESULT, INSTALL_SNAPSHOT, Message
 
 
@@ -20,6 +21,7 @@ class Following:
     """The node's replication state during one run. The proxy's thread updates it, and any thread may read it.
 
     - `committed`: the entries that were known to be committed when the node started. libdqlite protects later ones
+    - `recorded`: the entries that have been recorded as committed since then
     - `is_contradicted`: a leader has other entries in their place
     - `offered`: the index of the last snapshot that a leader has begun to send, 0 for none
     - `install_failed`: the node has dropped its log for a snapshot, and could not write or load that snapshot
@@ -32,6 +34,7 @@ class Following:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self.offered = self.sent = self.unanswered = self.accepted = self.refused = 0
         self.committed = Committed()
+        self.recorded = Committed()
         self.is_contradicted = False
         self.install_failed = False
         self.refusing_seconds = 0.0
@@ -48,6 +51,12 @@ class Following:
             self._check_committed(message)
             self._asked_index = message.words[1]
             self.unanswered += 1
+
+    def check_restarts(self, caller_restarts: Sequence[LastEntry]) -> None:
+        """Check a node that connects, because libdqlite would install any snapshot from it. Raises Contradicted."""
+        if any(restarts.have_replaced(caller_restarts, entries) for entries in (self.committed, self.recorded)):
+            self.is_contradicted = True
+            raise Contradicted("the caller's cluster has restarted without committed entries")
 
     def _check_committed(self, append: Message) -> None:
         _, previous_index, previous_term, _, count = append.words[:5]

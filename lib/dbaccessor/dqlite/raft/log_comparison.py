@@ -3,19 +3,19 @@
 Raft relies on a rule: if two logs have an entry with the same index and term, they are equal up to this entry. After a
 disk was rolled back to an old state, this rule may not hold (docs/explanation/epochs.md). libdqlite 1.18.7 then
 aborts, silently stops following, or has different rows from the leader. So we find the last entry that has the same
-index and term in both logs, and compare its checksums.
+index and term in both logs, and compare its checksums. If the leader has compacted that entry, `restarts` decides.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 
-from dbaccessor.dqlite.raft import disk_log, file_format, membership
+from dbaccessor.dqlite.raft import disk_log, file_format, membership, restarts
+from dbaccessor.dqlite.raft.entries import Committed, LastEntry
 from dbaccessor.dqlite.raft.entries import Entry as Entry
-from dbaccessor.dqlite.raft.entries import LastEntry
 from dbaccessor.dqlite.raft.file_format import Batch, Listing
 
 # Try this many times to read a log. A read can fail while a running node renames a segment or writes its last entry.
@@ -26,8 +26,6 @@ _MAX_UNCOMMITTED = 64
 # Replaces _MAX_UNCOMMITTED if the whole cluster has restarted since the log was written. It is lower, because the
 # leader's disk may have been rolled back, and the node may have crashed before it recorded its last commits.
 _MAX_AFTER_A_STOP = 4
-# When a whole cluster restarts, its raft term jumps to a new multiple of this number. Each election then adds one.
-TERMS_OF_A_START = 1 << 16
 
 Ask = Callable[[int], Awaitable[Entry | None]]
 
@@ -42,6 +40,16 @@ def find(directory: Path, index: int) -> Entry | None:
             if (entry := _find(directory, index)) is not None:
                 return entry
     return None
+
+
+def find_restart(directory: Path, committed: Committed) -> LastEntry | None:
+    """Return the first committed entry since the restart that `committed.term` follows, or None if there is none."""
+    first = None
+    index = committed.index
+    while (entry := find(directory, index)) and restarts.number(entry.term) == restarts.number(committed.term):
+        first = LastEntry(entry.term, entry.begin)
+        index = entry.begin - 1
+    return first
 
 
 def _find(directory: Path, index: int) -> Entry | None:
@@ -80,7 +88,9 @@ def _entries(directory: Path, listing: Listing, index: int) -> Iterator[tuple[in
                     position += 1
 
 
-async def contradiction(directory: Path, name: str, ask: Ask, commit_index: int = 0) -> str | None:
+async def contradiction(
+    directory: Path, name: str, ask: Ask, commit_index: int = 0, leader_restarts: Sequence[LastEntry] = ()
+) -> str | None:
     """Return why the stopped node `name` must not follow the current leader, or None if it may.
 
     `ask` returns what `find` returns for the leader's log, or None if the leader's version cannot answer.
@@ -91,30 +101,38 @@ async def contradiction(directory: Path, name: str, ask: Ask, commit_index: int 
         return None
     if await asyncio.to_thread(membership.voters, directory) == (name,):
         return "its log lists no other voter, but another node is the leader"
-    if await _diverges(directory, last, ask, commit_index):
+    if await _diverges(directory, last, ask, commit_index, leader_restarts):
         return "its log contradicts the leader's log, which can happen after a disk is reverted to an earlier state"
     return None
 
 
-async def has_lost_commits(directory: Path, ask: Ask, commit_index: int) -> bool:
+async def has_lost_commits(
+    directory: Path, ask: Ask, commit_index: int, leader_restarts: Sequence[LastEntry] = ()
+) -> bool:
     """Return whether the leader lacks entries that the stopped node knows to be committed.
 
     Unlike `contradiction`, this ignores all later entries, which an ordinary power cut can leave behind.
     """
     last = await asyncio.to_thread(disk_log.last_entry_on_disk, directory)
     index = max(commit_index, Listing.of(directory).snapshot[1])
-    return last is not None and index > 0 and await _diverges(directory, LastEntry(last.term, index), ask, index)
+    if last is None or not index:
+        return False
+    return await _diverges(directory, LastEntry(last.term, index), ask, index, leader_restarts)
 
 
-async def _diverges(directory: Path, last: LastEntry, ask: Ask, commit_index: int) -> bool:
+async def _diverges(
+    directory: Path, last: LastEntry, ask: Ask, commit_index: int, leader_restarts: Sequence[LastEntry]
+) -> bool:
     """Return whether the log up to `last` differs from the leader's by more than an uncommitted tail."""
     # All entries in a snapshot were committed.
     snapshot_term, snapshot_index, *_ = Listing.of(directory).snapshot
+    if restarts.have_replaced(leader_restarts, Committed(max(commit_index, snapshot_index), last.term)):
+        return True
     index = last.index
     limit = _MAX_UNCOMMITTED
     while index >= max(snapshot_index, commit_index, last.index - limit, 1):
         leader_entry = await ask(index)
-        if leader_entry is not None and leader_entry.term // TERMS_OF_A_START != last.term // TERMS_OF_A_START:
+        if leader_entry is not None and restarts.number(leader_entry.term) != restarts.number(last.term):
             limit = _MAX_AFTER_A_STOP
         if leader_entry is None and index == last.index:
             return False  # The leader has this entry only in a snapshot, and will send the snapshot.

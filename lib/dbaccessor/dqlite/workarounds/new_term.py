@@ -14,7 +14,7 @@ import time
 
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.raft import requests
-from dbaccessor.dqlite.raft.log_comparison import TERMS_OF_A_START
+from dbaccessor.dqlite.raft.restarts import TERMS_OF_A_START
 from dbaccessor.timing import Timing
 
 

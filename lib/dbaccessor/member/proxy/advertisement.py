@@ -126,6 +126,7 @@ class Advertisement:
         self._proxy.facts = state
         dialer.dropped = state.dropped
         dialer.changes = state.changes
+        self._raft_dialer.restarts = state.restarts
         self._update_caller()
 
     def publish_sightings(self, sightings: Iterable[Sighting]) -> None:

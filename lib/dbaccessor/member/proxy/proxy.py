@@ -24,6 +24,7 @@ from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.local_node import LocalNode
 from dbaccessor.dqlite.protocol.unanswered import PendingResponses
 from dbaccessor.dqlite.raft import log_comparison, protocol
+from dbaccessor.dqlite.raft.following import Contradicted
 from dbaccessor.dqlite.workarounds import data_copy
 from dbaccessor.member.proxy import admission, busy_programs, fast_election, listener
 from dbaccessor.member.proxy.applications import Applications
@@ -280,6 +281,11 @@ class Proxy:
             if (terms := self._terms_of(dqlite_id)) is None:
                 node_socket.close()
                 return
+            try:
+                terms.following.check_restarts(hello.restarts)
+            except Contradicted:
+                node_socket.close()
+                raise
             raft_listener = Listener(terms, hello.dqlite_id)
             incoming_filter = self._make_raft_filter(raft_listener)
             stale_seconds = _STALE_SECONDS

@@ -14,8 +14,11 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+import msgspec
+
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.raft import protocol
+from dbaccessor.dqlite.raft.entries import LastEntry
 from dbaccessor.dqlite.raft.protocol import Message, UnknownMessage
 from dbaccessor.dqlite.workarounds.dead_links import DeadLinks
 from dbaccessor.dqlite.workarounds.raft_repeats import Repeats
@@ -60,6 +63,7 @@ class RaftDialer:
         self._watch = watch
         self._thread = thread
         self._closing = threading.Event()
+        self.restarts: tuple[LastEntry, ...] = ()  # `Advertisement` replaces this.
         self.dead_links = DeadLinks()
         # The process at the other end of each open connection. Only the proxy's thread may use this.
         self.processes: dict[asyncio.Task[None], str] = {}
@@ -128,7 +132,7 @@ class RaftDialer:
                     await stream.secure(contexts.client, server_side=False)
                     peer = contexts.identify(stream.socket)
                     handshake.check_peer(peer, controller_of(name))
-                hello = dialer.caller.hello("raft", target=name)
+                hello = msgspec.structs.replace(dialer.caller.hello("raft", target=name), restarts=self.restarts)
                 await stream.write(dialer.encode(hello))
                 header = await stream.read_exactly(handshake.HEADER.size)
                 body = await stream.read_exactly(handshake.body_length(header))

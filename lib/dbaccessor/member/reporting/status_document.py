@@ -59,7 +59,6 @@ class StatusDocument:
     cluster_view: Callable[[], ClusterView]
     workers: Callable[[], Workers] = Workers
     write_locks: Callable[[ClusterView], Sequence[WriteLock]] = lambda _: []
-    lost_writes: Callable[[], str] = str
 
     def build(self) -> Status:
         """Return the worker's part of the status document. Call this on the worker's loop."""
@@ -71,7 +70,7 @@ class StatusDocument:
         if view.identity is not None:
             verdict = _assess_health(view, view.identity, conf, status_record.waits, running=self.node.running)
             verdict = _check_removed_voters(view, conf, self.dialer.book) or _add_stall(verdict, view, conf)
-            verdict = _add_lost_writes(verdict, {view.identity.controller_id: self.lost_writes()}, conf)
+            verdict = _add_lost_writes(verdict, view, conf)
             units = conf.units if conf is not None else {}
             cluster_section = _build_cluster_section(
                 view, view.identity, verdict, self.dialer.book, self.roster.known.dropped, units
@@ -216,8 +215,10 @@ def _add_stall(verdict: _Verdict, view: ClusterView, conf: ControllerConf | None
     return _Verdict("degraded", stall, others)
 
 
-def _add_lost_writes(verdict: _Verdict, directories: Mapping[str, str], conf: ControllerConf | None) -> _Verdict:
-    """Report the acknowledged writes that exist only in aside/. `directories` has each controller's, or ""."""
+def _add_lost_writes(verdict: _Verdict, view: ClusterView, conf: ControllerConf | None) -> _Verdict:
+    """Report the acknowledged writes that exist only in a controller's aside/ directory."""
+    answers = {**view.answers, view.own.controller_id: view.own}
+    directories = {controller_id: answer.lost_writes for controller_id, answer in answers.items()}
     losses = [
         Code.WRITES_ROLLED_BACK(conf, name=remedies.named(conf, [controller_id]), directory=directories[controller_id])
         for controller_id in natural_order.sort(directories)

@@ -13,7 +13,7 @@ from clusters.loopback import Cluster
 from clusters.offline import database, hactl, insert, lead, rows
 from controller.unit import unix_http
 from dbaccessor import errors
-from dbaccessor.dqlite.raft import disk_log
+from dbaccessor.dqlite.raft import disk_log, log_comparison
 from dbaccessor.modes import Mode
 from dbaccessor.state import commit_record
 from dbaccessor.state.store import Store
@@ -108,8 +108,8 @@ def recorded_index(cluster: Cluster, n: int) -> int:
     return commit_record.read(cluster.state_dir(n), Store(cluster.state_dir(n)).identity()).index
 
 
-def lose_a_commit(cluster: Cluster) -> None:
-    """Stop all three controllers, and roll 0 and 1 back so that only controller 2 has row 2."""
+def commit_after_snapshots(cluster: Cluster) -> None:
+    """Form a cluster with the rows 1 and 2. The snapshots of controllers 0 and 1 have only row 1."""
     cluster.form(3)
     insert(cluster, range(3), [1])
     for n in (0, 1):
@@ -118,6 +118,11 @@ def lose_a_commit(cluster: Cluster) -> None:
     insert(cluster, range(3), [2])
     log = cluster.state_dir(2) / "dqlite"
     cluster.wait(lambda: recorded_index(cluster, 2) == disk_log.last_entry_on_disk(log).index, "the commit is recorded")
+
+
+def lose_a_commit(cluster: Cluster) -> None:
+    """Stop all three controllers, and roll 0 and 1 back so that only controller 2 has row 2."""
+    commit_after_snapshots(cluster)
     cluster.kill(0, 1, 2)
     for n in (0, 1):
         cluster.set_back(n)
@@ -161,13 +166,55 @@ def test_cluster_is_degraded_until_the_lost_writes_are_moved_away(cluster: Clust
 
     cluster.start(2)
 
-    cluster.wait(lambda: whole(cluster) and reports_lost_writes(cluster, 2), "it still reports the loss")
+    cluster.wait(lambda: all(reports_lost_writes(cluster, n) for n in range(3)), "all still report the loss")
     (kept,) = (cluster.state_dir(2) / "aside").iterdir()
     assert str(kept) in cluster.status(2)["cluster"]["advice"]
     metrics = unix_http.request(cluster.state_dir(2) / "control.socket", "GET", "/metrics")[1]
     assert b"ha_controller_db_data_lost 1.0" in metrics
     kept.rename(cluster.root / "kept")
     cluster.wait(lambda: all(is_healthy(cluster, n) for n in range(3)), "the loss is accepted")
+
+
+def compact(cluster: Cluster, numbers: list[int], index: int) -> None:
+    """Write until these controllers have the entry with this index only in a snapshot."""
+
+    async def write() -> None:
+        with contextlib.closing(database(cluster, numbers)) as db:
+            await db.execute("CREATE TABLE filler (id INTEGER PRIMARY KEY, body)")
+            for _ in range(3000):
+                await db.execute("REPLACE INTO filler VALUES (1, randomblob(200000))")
+                if not any(log_comparison.find(cluster.state_dir(n) / "dqlite", index) for n in numbers):
+                    return
+        pytest.fail("the logs were never compacted")
+
+    asyncio.run(write())
+
+
+@pytest.mark.parametrize("absence", ["stopped", "frozen"])
+@pytest.mark.parametrize("is_rolled_back", [True, False], ids=["rollback", "power cut"])
+def test_late_member_puts_its_data_aside_only_after_a_rollback(cluster: Cluster, is_rolled_back: bool, absence: str):
+    commit_after_snapshots(cluster)
+    index = recorded_index(cluster, 2)
+    if absence == "frozen":
+        cluster.freeze(2)
+    else:
+        cluster.kill(2)
+    cluster.kill(0, 1)
+    for n in (0, 1) if is_rolled_back else ():
+        cluster.set_back(n)
+    cluster.start(0, 1)
+    cluster.wait(lambda: cluster.serving(0, 1), "the two continue")
+    compact(cluster, [0, 1], index + 100)
+
+    if absence == "frozen":
+        cluster.signal(2, signal.SIGCONT)
+    else:
+        cluster.start(2)
+
+    check = reports_lost_writes if is_rolled_back else is_healthy
+    cluster.wait(lambda: whole(cluster) and all(check(cluster, n) for n in range(3)), "it has its vote again")
+    assert (cluster.state_dir(2) / "aside").exists() is is_rolled_back
+    assert rows(cluster, range(3)) == ([1] if is_rolled_back else [1, 2])
 
 
 @pytest.mark.parametrize("has_uncommitted_entry", [False, True])

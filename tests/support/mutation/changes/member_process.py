@@ -40,7 +40,7 @@ CHANGES = (
     Change(
         "a returning member discards a few commits that a rolled-back majority lacks",
         "dbaccessor.dqlite.raft.log_comparison:contradiction",
-        "lambda directory, name, ask, commit_index=0: original(directory, name, ask)",
+        "lambda directory, name, ask, *_: original(directory, name, ask)",
         "tests/unit/dbaccessor/dqlite/raft/test_log_comparison.py"
         "::test_leader_must_not_replace_an_entry_up_to_the_commit_index",
     ),
@@ -49,6 +49,13 @@ CHANGES = (
         "dbaccessor.dqlite.raft.following:Following._check_committed",
         "lambda *_: None",
         "tests/unit/dbaccessor/state/test_commit_record.py::test_leader_may_only_overwrite_entries_after_the_record",
+    ),
+    Change(
+        "a late member accepts the snapshot of a rolled-back majority",
+        "dbaccessor.dqlite.raft.restarts:have_replaced",
+        "lambda *_: False",
+        "tests/unit/dbaccessor/dqlite/raft/test_log_comparison.py"
+        "::test_restarts_decide_once_the_leader_has_compacted_its_log",
     ),
     Change(
         "the cluster is healthy although acknowledged writes exist only in aside/",

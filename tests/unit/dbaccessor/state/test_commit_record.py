@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from dbaccessor.dqlite.raft import file_format
-from dbaccessor.dqlite.raft.entries import Committed
+from dbaccessor.dqlite.raft.entries import Committed, LastEntry
 from dbaccessor.dqlite.raft.following import Contradicted, Following
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message
 from dbaccessor.state import commit_record
@@ -73,3 +73,15 @@ def test_leader_may_only_overwrite_entries_after_the_record(state_dir, previous,
             following.record_received(message)
 
     assert following.is_contradicted is not is_forwarded
+
+
+def test_running_node_refuses_a_caller_that_restarted_without_its_commits():
+    following = Following()
+    following.recorded = Committed(4, 3)
+    following.check_restarts([LastEntry(2, 1), LastEntry(9, 5)])
+    assert not following.is_contradicted
+
+    with pytest.raises(Contradicted):
+        following.check_restarts([LastEntry(9, 4)])
+
+    assert following.is_contradicted

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from dbaccessor.dqlite.raft import log_comparison
+from dbaccessor.dqlite.raft import log_comparison, restarts
+from dbaccessor.dqlite.raft.entries import Committed, LastEntry
 from samples import raft_logs
 
 NAME = "controller-1-7"
@@ -28,11 +29,11 @@ def write(directory: Path, log: str, first: int = 1, snapshot: int = 0) -> Path:
     return directory
 
 
-def contradiction(own: Path, leader: Path | None, commit_index: int = 0) -> str:
+def contradiction(own: Path, leader: Path | None, commit_index: int = 0, leader_restarts=()) -> str:
     async def ask(index: int) -> log_comparison.Entry | None:
         return None if leader is None else log_comparison.find(leader, index)
 
-    return asyncio.run(log_comparison.contradiction(own, NAME, ask, commit_index))
+    return asyncio.run(log_comparison.contradiction(own, NAME, ask, commit_index, leader_restarts))
 
 
 @pytest.mark.parametrize(
@@ -118,7 +119,7 @@ def test_entries_are_found_in_closed_and_open_segments(tmp_path: Path):
 
 @pytest.mark.parametrize(("own", "kept"), [("1a 1b 1c 1d 1e", False), ("1a 1b 1c 1d 1e 1f", True)])
 def test_shorter_tail_counts_as_committed_after_a_full_restart(tmp_path: Path, monkeypatch, own: str, kept: bool):
-    monkeypatch.setattr(log_comparison, "TERMS_OF_A_START", 5)
+    monkeypatch.setattr(restarts, "TERMS_OF_A_START", 5)
 
     reason = contradiction(write(tmp_path / "own", own), write(tmp_path / "leader", "1a 6b"))
 
@@ -154,3 +155,34 @@ def test_only_committed_entries_count_as_lost(tmp_path: Path, own, leader, commi
         return log_comparison.find(leader_dir, index)
 
     assert asyncio.run(log_comparison.has_lost_commits(own_dir, ask, commit_index)) is is_lost
+
+
+@pytest.mark.parametrize(
+    ("restart", "commit_index", "kept"),
+    [((6, 3), 3, True), ((6, 4), 3, False), ((6, 3), 2, False), ((2, 2), 3, False)],
+    ids=["a rollback", "a power cut", "a power cut that left an uncommitted entry", "a restart that the node has seen"],
+)
+def test_restarts_decide_once_the_leader_has_compacted_its_log(tmp_path: Path, restart, commit_index, kept):
+    own, leader = write(tmp_path / "own", "1a 2b 2c"), write(tmp_path / "leader", "6d 6e", first=9, snapshot=9)
+
+    assert bool(contradiction(own, leader, commit_index, [LastEntry(*restart)])) is kept
+
+
+@pytest.mark.parametrize(
+    ("committed", "restart"),
+    [(Committed(6, 7), LastEntry(5, 4)), (Committed(3, 7), None), (Committed(1, 5), None)],
+    ids=["found", "not committed yet", "only entries of an earlier epoch"],
+)
+def test_restart_is_the_first_committed_entry_after_the_terms_jumped(tmp_path: Path, monkeypatch, committed, restart):
+    monkeypatch.setattr(restarts, "TERMS_OF_A_START", 5)
+    log = write(tmp_path / "log", "3a 1b 1c 5d 5e")
+    raft_logs.opened(log, 6, 7)
+
+    assert log_comparison.find_restart(log, committed) == restart
+
+
+def test_merged_restarts_have_the_earliest_entry_of_each(monkeypatch):
+    monkeypatch.setattr(restarts, "TERMS_OF_A_START", 5)
+    entries = [LastEntry(11, 40), LastEntry(6, 20), LastEntry(5, 9), LastEntry(11, 30)]
+
+    assert restarts.merge(entries) == (LastEntry(5, 9), LastEntry(11, 30))

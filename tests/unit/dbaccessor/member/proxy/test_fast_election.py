@@ -18,7 +18,7 @@ import pytest
 from dbaccessor import timing
 from dbaccessor.dqlite import local_node
 from dbaccessor.dqlite.raft.disk_log import LastEntry
-from dbaccessor.dqlite.raft.log_comparison import TERMS_OF_A_START
+from dbaccessor.dqlite.raft.restarts import TERMS_OF_A_START
 from dbaccessor.dqlite.workarounds import new_term
 from dbaccessor.member.proxy import fast_election
 from dbaccessor.member.proxy.fast_election import FastElection, next_leader

@@ -111,7 +111,6 @@ def section_of(view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
         wal=SimpleNamespace(frames=None),
         status_record=SimpleNamespace(section=lambda: typed({"state": "serving", "waits": more.get("waits", ())})),
         cluster_view=lambda: view,
-        lost_writes=lambda: more.get("lost_writes", ""),
     )
     return document.build().cluster
 
@@ -389,9 +388,11 @@ def test_rewording_changes_no_health_level_or_order(monkeypatch: pytest.MonkeyPa
     assert {level for *_, shown in before for level, _ in shown} == {"active", "waiting", "blocked"}
 
 
-@pytest.mark.parametrize("answering", [{0, 1, 2}, {0, 1}])
-def test_cluster_is_degraded_while_acknowledged_writes_are_only_in_aside(answering):
-    health, problem, advice = told(answering, LEADER, lost_writes="/state/aside/old")
+@pytest.mark.parametrize(("answering", "holder"), [({0, 1, 2}, 0), ({0, 1, 2}, 1), ({0, 1}, 0)])
+def test_cluster_is_degraded_while_acknowledged_writes_are_only_in_aside(answering, holder):
+    answers = {holder: {"controller_id": str(holder), "lost_writes": "/state/aside/old"}}
+
+    health, problem, advice = told(answering, LEADER, answers=answers)
 
     assert health == "degraded"
-    assert "only controller 0 has" in problem + advice and "/state/aside/old" in advice
+    assert f"only controller {holder} has" in problem + advice and "/state/aside/old" in advice
