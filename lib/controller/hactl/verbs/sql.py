@@ -240,8 +240,10 @@ def _format_csv_field(value: object) -> str:
 
 
 def _is_formula(text: str) -> bool:
-    """Without a letter, as in a phone number, a formula cannot name a function, a cell or a program."""
-    return text.lstrip().startswith(_FORMULA_PREFIXES) and any(map(str.isalpha, text))
+    """Return whether a spreadsheet could call a function or a program, unlike for a phone number or `@name`."""
+    text = text.lstrip()
+    may_call = text.startswith("=") or (text.startswith(_FORMULA_PREFIXES) and ("(" in text or "|" in text))
+    return may_call and any(map(str.isalpha, text))
 
 
 def _check_text(text: str) -> None:

@@ -37,6 +37,11 @@ def test_csv_keeps_strings_exact_and_distinguishes_them_from_numbers_and_nulls()
     ]
 
 
+@pytest.mark.parametrize("text", ["@alice", "- buy milk", "-1e5", "+1 555 x12", "-----BEGIN CERTIFICATE-----"])
+def test_csv_has_ordinary_text_that_starts_like_a_formula(text):
+    assert list(sql.csv(Answer(("name",), ((text,),)))) == ['"name"', f'"{text}"']
+
+
 @pytest.mark.parametrize("formula", ["=A1", " @SUM(1)", "\t+cmd|x", "-1+f()"])
 def test_csv_with_a_formula_fails_before_any_output(capsys, formula):
     back_end = sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.CSV, None, 1.0, False)
