@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import inspect
+import io
 import os
 import shlex
 import sys
@@ -47,7 +48,10 @@ def wrap_copyfileobj(original: Callable[..., None]) -> Callable[..., None]:
     """Return a `shutil.copyfileobj` that refuses a marker. The original raises no audit event."""
 
     def copyfileobj(fsrc: Any, *arguments: Any, **keywords: Any) -> None:
-        _check_copy(getattr(fsrc, "name", None))
+        # The `name` of an archive member or an upload is not a path, and `fileno` makes some objects create a file.
+        if isinstance(fsrc, io.BufferedReader | io.BufferedRandom | io.FileIO | io.TextIOWrapper):
+            with contextlib.suppress(AttributeError, OSError, ValueError):
+                _check_copy(fsrc.fileno())
         original(fsrc, *arguments, **keywords)
 
     return staticmethod(functools.wraps(original)(copyfileobj))

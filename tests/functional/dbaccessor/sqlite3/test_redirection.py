@@ -332,6 +332,17 @@ FILE_OPERATIONS = {
 }
 
 
+def test_an_archive_member_with_the_markers_name_can_be_extracted(empty):
+    fill(empty)
+    with zipfile.ZipFile("old.zip", "w") as archive:
+        archive.writestr("var/app.db", "old data")
+
+    with redirect("var/app.db", **empty), zipfile.ZipFile("old.zip") as archive:
+        archive.extractall("out")
+
+    assert Path("out/var/app.db").read_text() == "old data"
+
+
 @pytest.mark.parametrize(("operation", "remedy"), FILE_OPERATIONS.values(), ids=FILE_OPERATIONS)
 def test_the_marker_cannot_be_handled_as_if_it_were_the_data(empty, operation, remedy):
     fill(empty)
