@@ -31,8 +31,8 @@ resume-refresh:
   additionalProperties: false
 resume-copy:
   description: |
-    Start the jobs, manifolds and provisioner of a cluster that was restored with `new-cluster=true`. They use the
-    settings, secrets and provider that are in the backup, unless you change those first.
+    Start the jobs, manifolds and provisioner after restoring or recovering another cluster's data. They use the
+    settings, secrets and provider that are in that data, unless you change those first.
   additionalProperties: false
 accept-data-loss:
   description: |

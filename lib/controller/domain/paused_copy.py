@@ -1,6 +1,7 @@
 """Tells whether the cluster is a paused copy, which must not act on the outside world until its operator resumes it.
 
-`restore --new-cluster` sets the mark. While it is set, no job, installed manifold or provisioner runs.
+Restoring or recovering another cluster's data sets the mark. While it is set, no job, installed manifold or provisioner
+runs.
 """
 
 from __future__ import annotations
@@ -19,4 +20,4 @@ async def is_paused(tx: Transaction) -> bool:
 
 
 def refuse_value(_: str) -> None:
-    raise ValueError("only a restore with --new-cluster sets it, and you can only unset it")
+    raise ValueError("only a restore or a recovery sets it, and you can only unset it")

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from dbaccessor.backup import archive
+from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.dqlite import local_node
 from dbaccessor.sql.values import Value
 from dbaccessor.state.identity import Identity
@@ -21,6 +22,12 @@ class Statement(NamedTuple):
     database: str
     sql: str
     params: tuple[Value, ...] = ()
+
+
+# Keeps controllerd's workers from acting on another cluster's data. Other programs don't read the setting.
+PAUSE: Final = Statement(
+    CONTROLLER, """REPLACE INTO controller_config ("key", value) VALUES (?, 'true')""", (archive.PAUSED_COPY,)
+)
 
 
 def run_on_files(statements: Sequence[Statement], files: Mapping[str, Path]) -> None:

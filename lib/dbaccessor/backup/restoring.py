@@ -22,7 +22,7 @@ from dbaccessor.backup import (
     source_check,
     sqlite_files,
 )
-from dbaccessor.backup.archive import PAUSED_COPY, Manifest
+from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import comparison, force_new_cluster
 from dbaccessor.backup.recover.force_new_cluster import CannotRecover, Target
@@ -120,12 +120,11 @@ def restore(
 
 
 def _mark_as_paused_copy(controller: Path | None) -> None:
-    """Keep controllerd's workers from acting on a copy of its data. Other programs don't read the setting."""
     if controller is None:
         return
     with closing(archive.connect(controller)) as database:
         if database.execute("PRAGMA table_info(controller_config)").fetchall():
-            database.execute("""REPLACE INTO controller_config ("key", value) VALUES (?, 'true')""", (PAUSED_COPY,))
+            database.execute(amendments.PAUSE.sql, amendments.PAUSE.params)
 
 
 def removal(manifest: Manifest, where: Target, present: Collection[str] | None) -> Removal:

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from dbaccessor import conf, errors, timing
-from dbaccessor.backup import amendments
+from dbaccessor.backup import amendments, removed_databases
 from dbaccessor.backup.recover import comparison
 from dbaccessor.backup.recover.comparison import Candidate, Plan
 from dbaccessor.conf import ControllerConf
@@ -140,10 +140,12 @@ def has_rule(into: Path, rule: Rule) -> bool:
 def execute(plan: Plan, where: Target, statements: Sequence[amendments.Statement] = ()) -> Identity:
     """Recover the chosen data into the target, which the caller has locked (`owning`). Returns the new identity.
 
-    The `statements` run on the copy of the data, before it replaces the target's.
+    The `statements` run on the copy of the data, before it replaces the target's. Another cluster's data is paused.
     """
     chosen = plan.chosen
     assert chosen is not None and not plan.refusal
+    if is_foreign(chosen, where) and removed_databases.has_api_users(chosen.data_dir):
+        statements = (*statements, amendments.PAUSE)
 
     def build(staging: Path, identity: Identity) -> tuple[Known, ...]:
         node_dir.copy_data(chosen.data_dir, staging)
@@ -162,8 +164,10 @@ def execute(plan: Plan, where: Target, statements: Sequence[amendments.Statement
     failure = f"{chosen.path} cannot be recovered"
     origin = chosen.identity.cluster_uuid if chosen.identity is not None else ""
     recovered = begin_anew(where, "recover", number, build, failure, origin, chosen.log.index)
-    with contextlib.suppress(OSError):  # There is usually no marker, and the directory may be read-only.
-        (chosen.data_dir / LOST_WRITES).unlink()
+    # After a recovery into another directory, the cluster that lost these writes still lacks them.
+    if chosen.data_dir.resolve().is_relative_to(where.store.state_dir.resolve()):
+        with contextlib.suppress(OSError):  # There is usually no marker.
+            (chosen.data_dir / LOST_WRITES).unlink()
     return recovered
 
 

@@ -346,6 +346,8 @@ def test_an_old_machines_data_replaces_a_new_cluster_with_the_option_that_the_re
         assert (section["uuid"], section["epoch"]["number"], section["dropped"]) == ("another", 2, [])
         query = {"sql": "SELECT controller_id FROM controller_node"}
         assert new.request(0, "POST", "/sql", document=query)[1]["rows"] == [["0"]]
+        query = {"sql": "SELECT count(*) FROM controller_config WHERE key = 'paused-copy'"}
+        assert new.request(0, "POST", "/sql", document=query)[1]["rows"] == [[0 if source else 1]]
 
 
 def test_dry_run_tells_a_cluster_that_nobody_has_used_from_one_with_a_row(cluster):
