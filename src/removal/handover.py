@@ -25,6 +25,7 @@ from backup import archives, names
 from controller.unit import hold
 from dbaccessor.problems.catalogue import Code
 from dbaccessor.problems.problem import Problem
+from dbaccessor.state.store import Store
 from dbaccessor.support.sanitize import plain
 from jobs import runs
 from removal import last_copy
@@ -59,7 +60,8 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         is_outside_cluster = not disk.cluster_uuid or disk.has_left
         may_leave = is_outside_cluster or last_copy.can_leave(view) or last_copy.has_successor(view)
         drain_reason = runs.drain() if may_leave else None
-        must_wait = not may_leave or drain_reason is not None
+        lost_writes = _find_lost_writes(view)
+        must_wait = not may_leave or drain_reason is not None or lost_writes is not None
         if not must_wait:
             if has_waited:  # Leaving can take a minute, during which the reason for the wait would be outdated.
                 charm.unit.status = last_status = unit_status.of(Code.LEAVING())
@@ -73,7 +75,7 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         status = unit_status.of(
             Code.LEAVING_AFTER_JOBS(detail=drain_reason)
             if drain_reason
-            else last_copy.explain_wait(view, leaderless_seconds=max(0.0, now - leaderless_since))
+            else lost_writes or last_copy.explain_wait(view, leaderless_seconds=max(0.0, now - leaderless_since))
         )
         if status != last_status:
             logger.info("unit status: %s", status.message)
@@ -82,6 +84,17 @@ def leave(charm: ops.CharmBase, relation: ops.Relation | None, revive: Callable[
         if drain_reason is None and now >= deadline:
             raise RemovalBlocked(f"{charm.unit.name} {status.message}")
         time.sleep(POLL_SECONDS)
+
+
+def _find_lost_writes(view: last_copy.View) -> Problem | None:
+    """Return why the unit must stay if it has acknowledged writes that the remaining units lost in a rollback."""
+    directory = Store(paths.STATE_DIR).lost_writes()
+    return Code.LAST_COPY_ROLLED_BACK(directory=directory) if directory and not _is_final(view) else None
+
+
+def _is_final(view: last_copy.View) -> bool:
+    """Return whether waiting is pointless, because no unit stays or Juju has already removed this one."""
+    return view.goal is not None and (not view.staying or view.unit not in view.goal.named)
 
 
 def hand_over_backups(charm: ops.CharmBase, relation: ops.Relation | None) -> Problem | None:
@@ -95,7 +108,7 @@ def hand_over_backups(charm: ops.CharmBase, relation: ops.Relation | None) -> Pr
     last_problem = None
     while files := [file for file in archives.local_files() if file not in copied]:
         view = last_copy.View(charm.unit.name, hook_facts.goal_state(), app, None)
-        if view.goal is not None and (not view.staying or view.unit not in view.goal.named):
+        if _is_final(view):
             note = Code.BACKUPS_LOST(files=", ".join(plain(file.name) for file in files))
             logger.error("%s", note)
             return note
@@ -126,7 +139,7 @@ def _copy_backups(view: last_copy.View, files: Sequence[Path]) -> dict[Path, str
     # Other units may have files with the same name, unless the charm has chosen it.
     prefix = view.unit.replace("/", "-")
     new_names = {file: file.name if names.parse(file.name) else f"{prefix}-{plain(file.name)}" for file in files}
-    return backup_handover.hand_over(paths.STATE_DIR, hook_facts.members(), new_names, view.staying_units)
+    return backup_handover.hand_over(paths.STATE_DIR, Store(paths.STATE_DIR).members(), new_names, view.staying_units)
 
 
 def _read_view(unit: str, app: db_cluster.AppBag, refusal: str | None) -> last_copy.View:

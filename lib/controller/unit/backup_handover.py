@@ -32,7 +32,8 @@ def hand_over(
     refusals = dict.fromkeys(files, "no other unit is known to be running")
     if (configuration := conf.written_conf(state_dir)) is not None:
         # A leaving unit no longer updates controller.conf, so only its node may know a new unit's address.
-        addresses = {k.controller_id: k.address for k in members.known if k.address} | configuration.others
+        known = {k.controller_id: k.address for k in members.known if k.address}
+        addresses = {**members.addresses, **known, **configuration.others}
         dialer = dial.Dialer(
             dial.Caller(configuration.cluster_uuid, controller_id=configuration.controller_id),
             dial.AddressBook(configuration.dqlite_port, addresses),

@@ -417,6 +417,8 @@ class Code(Definition):
     LAST_COPY_LEAVING = (LOCAL, WAITING, _LAST_COPY + " this unit [detail?{detail}|is leaving the cluster]")
     LAST_COPY_NO_SUCCESSOR = (LOCAL, WAITING, _LAST_COPY + " waiting for [names?{names}|a new unit] to join",
         "if that fails, add another unit")
+    LAST_COPY_ROLLED_BACK = (LOCAL, BLOCKED, "has the only copy of writes that a rollback lost:",
+        "save {directory} on another machine with juju scp, then move it with juju ssh")
     COPYING_BACKUPS = (LOCAL, MAINTENANCE, "copying this unit's backups to the units that stay")
     BACKUPS_NOT_COPIED = (LOCAL, BLOCKED, "has the only copy of {count} backup{s}: {detail}",
         "correct that, or move {file} out of {directory} with juju ssh")

@@ -9,6 +9,7 @@ from ops import testing
 from backup import archives
 from controller.unit import backup_handover
 from controller.unit.failure import Failure
+from dbaccessor.state.store import LOST_WRITES
 from fakes.charm_machine import FOUNDED, OWN, Machine, relation, state
 from message_facts import has_facts, with_facts
 from removal import handover
@@ -53,6 +54,16 @@ def test_unit_leaves_once_each_backup_was_copied_or_moved(machine: Machine, befo
     (blocked,) = (status for status in machine.context.unit_status_history if status.name == "blocked")
     assert has_facts(blocked.message, "only copy", "control/1", "300 MiB", NAMES[2])
     assert out.unit_status.name == "maintenance"
+
+
+def test_unit_stays_while_it_has_the_only_copy_of_rolled_back_writes(machine: Machine, before):
+    (aside := machine.state_dir / "aside" / "dqlite-old").mkdir(parents=True)
+    (aside / LOST_WRITES).touch()
+
+    with pytest.raises(testing.errors.UncaughtCharmError, match=with_facts("only copy", "rollback", "dqlite-old")):
+        machine.run(machine.context.on.stop(), before)
+
+    assert machine.systemd.running
 
 
 def test_the_last_unit_names_the_backups_that_are_lost(machine: Machine, before):

@@ -26,7 +26,7 @@ from samples import situations
 ROOT = Path(__file__).parents[4]
 MODES = (phrases.CHARM, phrases.IN_PROCESS, phrases.STANDALONE)
 # Juju's own commands, which this repository does not define.
-JUJU_COMMANDS = {"add-unit", "bind", "detach-storage", "exec", "remove-unit", "run", "ssh", "status"}
+JUJU_COMMANDS = {"add-unit", "bind", "detach-storage", "exec", "remove-unit", "run", "scp", "ssh", "status"}
 SOURCE = [path.read_text() for tree in ("src", "lib") for path in (ROOT / tree).rglob("*.py")]
 
 
