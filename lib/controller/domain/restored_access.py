@@ -9,12 +9,16 @@ The *saved* logins are those of a backup or a recovered directory. The *current*
 | the saved data continues the current data | the saved ones | the saved ones | the saved ones |
 | the current data is unrelated or unreadable | the saved ones | the saved ones | those in both, if readable |
 
+If the current logins were themselves taken from a backup, as in a standby deployment, the current data records what
+they were then (`_Baseline`). A user whom only one copy has changed since then gets that copy's state.
+
 Only `read` and `from_files` do I/O.
 """
 
 from __future__ import annotations
 
 import enum
+import hashlib
 import json
 import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -34,6 +38,7 @@ from dbaccessor.network.tls import grants
 
 MODEL_PREFIX: Final = "model-"
 _RELATION_SUFFIX: Final = "@relation"
+_BASELINE_KEY: Final = "restored-logins"
 
 
 class _User(NamedTuple):
@@ -45,10 +50,24 @@ class _User(NamedTuple):
     disabled: int
 
 
+class _Baseline(NamedTuple):
+    """The last event of some restored data, and a digest of each of its users. It is stored in `controller_config`."""
+
+    event: list[Any]
+    digests: dict[str, str]
+
+
+class _Accounts(NamedTuple):
+    users: list[_User]
+    registrations: list[list[Any]]
+    baseline: _Baseline | None
+
+
 # The columns to read, by table.
 _CONTROLLER_TABLES: Final = {
     "api_user": ", ".join(_User._fields),
     "api_registration": "name, secret_hash, expires",
+    "controller_config": '"key", value',
     "controller_event": "number, id, time",
     "model": "uuid, name, life",
     "namespace_list": "namespace",
@@ -151,30 +170,26 @@ def plan(saved: Logins, current: Logins | None, *, is_current_later: bool, is_ba
     `is_current_later` is false if the current data ends at an earlier epoch or log index of the same cluster.
     """
     kept = _choose(saved, current, is_current_later)
-    saved_users = _users(saved)
-    users = saved_users
-    saved_registrations: Rows = saved.controller.get("api_registration", ())
-    registrations = saved_registrations
-    statements: list[Statement] = []
+    old = _accounts(saved)
+    statements = [] if kept is Kept.NEWER else list(_limit_credentials(saved, current))
     locked_out = set[str]()
-    if kept is not Kept.NEWER:
-        statements += _limit_credentials(saved, current)
-    if current is not None and kept in (Kept.CURRENT, Kept.COMMON):
-        users = _users(current)
-        registrations = current.controller["api_registration"]
-        statements += _update_agents(saved, current, is_descendant=kept is Kept.CURRENT)
-        if kept is Kept.COMMON:
-            users = list(_common_users(saved, current))
-            registrations = [row for row in registrations if row in saved_registrations]
-            locked_out = {*_who_can_log_in([*saved_users, *_users(current)])} - {*_who_can_log_in(users)}
+    if current is not None and kept is Kept.CURRENT:
+        new = _accounts(current)
+        statements += _update_agents(saved, current, is_descendant=True)
+    elif current is not None and kept is Kept.COMMON:
+        new = _merge(saved, current)
+        statements += _update_agents(saved, current, is_descendant=False)
+        locked_out = {*_who_can_log_in([*old.users, *_users(current)])} - {*_who_can_log_in(new.users)}
     elif is_backup or kept is Kept.UNCHECKED:
         # A registration may have been used. The charm adds the users of the applications that are still related.
-        registrations = []
-        users = [user for user in users if not user.name.endswith(_RELATION_SUFFIX)]
-    if users != saved_users or list(registrations) != list(saved_registrations):
-        statements += _replace_users(users, registrations)
-    people = (name for name in sorted(locked_out) if not name.endswith(_RELATION_SUFFIX))
-    return Update(kept, tuple(statements), _who_can_log_in(users), tuple(people))
+        people = [user for user in old.users if not user.name.endswith(_RELATION_SUFFIX)]
+        new = _Accounts(people, [], _baseline_of(saved))
+    else:
+        new = old
+    if new != old:
+        statements += _replace_accounts(new)
+    names = (name for name in sorted(locked_out) if not name.endswith(_RELATION_SUFFIX))
+    return Update(kept, tuple(statements), _who_can_log_in(new.users), tuple(names))
 
 
 def _choose(saved: Logins, current: Logins | None, is_current_later: bool) -> Kept:
@@ -186,13 +201,30 @@ def _choose(saved: Logins, current: Logins | None, is_current_later: bool) -> Ke
 
 
 def _continues(later: Logins, earlier: Logins) -> bool:
-    """Return whether one history has the last event of an earlier one, or has pruned it."""
-    earlier_events = earlier.controller.get("controller_event")
-    later_events = later.controller.get("controller_event")
-    if not earlier_events or not later_events:
-        return not earlier_events
-    last_event = max(earlier_events)
-    return last_event in later_events or last_event[0] < min(later_events)[0]
+    events = earlier.controller.get("controller_event")
+    return not events or _has_event(later, max(events))
+
+
+def _has_event(logins: Logins, event: list[Any]) -> bool:
+    """Return whether the history has this event, or has pruned it."""
+    events = logins.controller.get("controller_event", [])
+    return event in events or (bool(events) and event[0] < min(events)[0])
+
+
+def _baseline_of(logins: Logins) -> _Baseline | None:
+    if not (events := logins.controller.get("controller_event")):
+        return None
+    return _Baseline(max(events), {user.name: _digest(user) for user in _users(logins)})
+
+
+def _accounts(logins: Logins) -> _Accounts:
+    text = dict(logins.controller.get("controller_config", ())).get(_BASELINE_KEY)
+    baseline = None if text is None else _Baseline(*json.loads(text))
+    return _Accounts(_users(logins), logins.controller.get("api_registration", []), baseline)
+
+
+def _digest(user: _User | None) -> str:
+    return "" if user is None else hashlib.sha256(json.dumps(user).encode()).hexdigest()[:32]
 
 
 def _users(logins: Logins) -> list[_User]:
@@ -203,25 +235,50 @@ def _who_can_log_in(users: Sequence[_User]) -> tuple[str, ...]:
     return tuple(sorted(user.name for user in users if user.password_hash and not user.disabled))
 
 
-def _common_users(saved: Logins, current: Logins) -> Iterator[_User]:
-    """Yield the users of two diverged copies, with only the access that both give. Either may have revoked the rest."""
+def _merge(saved: Logins, current: Logins) -> _Accounts:
+    """Return the accounts of two diverged copies. A baseline only applies if the saved data continues it."""
+    _, registrations, baseline = _accounts(current)
+    if baseline is not None and not _has_event(saved, baseline.event):
+        baseline = None
+    common = [row for row in registrations if row in saved.controller["api_registration"]]
+    return _Accounts(list(_merge_users(saved, current, baseline)), common, baseline and _baseline_of(saved))
+
+
+def _merge_users(saved: Logins, current: Logins, baseline: _Baseline | None) -> Iterator[_User]:
+    """Yield the users of two diverged copies. If both may have changed one, it gets only the access that both give."""
     saved_users = {user.name: user for user in _users(saved)}
+    current_users = {user.name: user for user in _users(current)}
     *_, saved_at = max(saved.controller.get("controller_event", ()), default=("",))
-    for user in _users(current):
-        if (other := saved_users.get(user.name)) is not None:
-            yield user._replace(
+    for name in current_users | saved_users:
+        user = current_users.get(name)
+        other = saved_users.get(name)
+        original = None if baseline is None else baseline.digests.get(name, "")
+        if _digest(user) == original:
+            user = other
+        elif user is None or _digest(other) == original:
+            pass
+        elif other is not None:
+            user = user._replace(
                 access=user.access if user.access == other.access else "login",
                 password_hash=user.password_hash if user.password_hash == other.password_hash else None,
                 disabled=user.disabled or other.disabled,
             )
-        elif user.created[:19] > saved_at[:19]:  # To the second. The saved data cannot have removed a later user.
+        elif user.created[:19] <= saved_at[:19]:  # To the second. The saved data cannot have removed a later user.
+            user = None
+        if user is not None:
             yield user
 
 
-def _replace_users(users: Rows, registrations: Rows) -> Iterator[Statement]:
+def _replace_accounts(accounts: _Accounts) -> Iterator[Statement]:
     yield Statement(CONTROLLER, "DELETE FROM api_registration")
     yield Statement(CONTROLLER, "DELETE FROM api_user")
-    for table, rows in (("api_user", users), ("api_registration", registrations)):
+    yield Statement(CONTROLLER, 'DELETE FROM controller_config WHERE "key" = ?', (_BASELINE_KEY,))
+    tables: dict[str, Rows] = {
+        "api_user": accounts.users,
+        "api_registration": accounts.registrations,
+        "controller_config": [(_BASELINE_KEY, json.dumps(accounts.baseline))] if accounts.baseline else [],
+    }
+    for table, rows in tables.items():
         for row in rows:
             yield _insert(CONTROLLER, table, _CONTROLLER_TABLES[table], row)
 

@@ -9,8 +9,8 @@ _ACCESS = "tests/functional/controller/api/test_restored_access.py::"
 CHANGES = (
     Change(
         "a restore brings back removed users and old passwords",
-        "controller.domain.restored_access:_replace_users",
-        "lambda users, registrations: ()",
+        "controller.domain.restored_access:_replace_accounts",
+        "lambda accounts: ()",
         _ACCESS + "test_whatever_was_revoked_after_the_backup_stays_revoked",
     ),
     Change(

@@ -2,6 +2,7 @@
 
 import copy
 import datetime
+import itertools
 import random
 
 import pytest
@@ -15,6 +16,7 @@ class Copy:
 
     def __init__(self):
         self.users, self.events, self.revoked = {}, [[0, "first", "2027-01-01T00:00:00.000Z"]], set()
+        self.config = []
 
     def change(self, rng, tick):
         time = datetime.datetime(2027, 1, 1, tzinfo=datetime.UTC) + datetime.timedelta(seconds=tick)
@@ -37,13 +39,48 @@ class Copy:
 
     def logins(self):
         tables = {"api_user": list(self.users.values()), "api_registration": [], "controller_event": self.events}
-        return Logins(tables | {"model": [["uuid", "controller", "alive"]]}, {})
+        return Logins(tables | {"model": [["uuid", "controller", "alive"]], "controller_config": self.config}, {})
+
+
+def restored(saved, update):
+    """Return a copy of `saved` after the update."""
+    result = copy.deepcopy(saved)
+    for _, sql, params in update.statements:
+        if sql == "DELETE FROM api_user":
+            result.users = {}
+        elif sql.startswith("INSERT INTO api_user"):
+            result.users[params[0]] = list(params)
+        elif "controller_config" in sql:
+            result.config = [list(params)] if sql.startswith("INSERT") else []
+    return result
 
 
 def working_after(update, saved):
-    if not update.statements:
-        return Copy.working(saved.users.values())
-    return Copy.working(s.params for s in update.statements if s.sql.startswith("INSERT INTO api_user"))
+    return Copy.working(restored(saved, update).users.values())
+
+
+@pytest.mark.parametrize("is_standby_changed", [False, True])
+def test_a_standby_follows_its_backups_and_keeps_its_own_revocations(is_standby_changed):
+    for seed in range(300):
+        rng = random.Random(seed)
+        ticks = itertools.count(1)
+        production, standby, revoked = Copy(), None, set()
+        for _ in range(5):
+            for _ in range(rng.randrange(1, 5)):
+                production.change(rng, next(ticks))
+
+            update = restored_access.plan(
+                production.logins(), standby and standby.logins(), is_current_later=True, is_backup=True
+            )
+            standby = restored(production, update)
+
+            working = Copy.working(standby.users.values())
+            assert not working & (production.revoked | revoked), seed
+            assert is_standby_changed or standby.users == production.users, seed
+            standby.events.append([len(standby.events), f"restore {next(ticks)}", "2027-01-01T00:00:00.000Z"])
+            if is_standby_changed:
+                standby.change(rng, next(ticks))
+                revoked |= working - Copy.working(standby.users.values())
 
 
 @pytest.mark.parametrize("is_current_later", [False, True])
