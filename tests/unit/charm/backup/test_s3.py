@@ -333,8 +333,8 @@ def test_listing_and_download_report_corrupt_s3_settings(machine: Machine):
     paths.S3_ACCESS.write_text("{")
 
     assert "cannot be read" in run(machine, "list-backups")["s3-problem"]
-    with pytest.raises(Failure, match=with_facts("could not be downloaded", "cannot be read")):
-        archives.fetch(None, "20261221T033000Z-4f1c9a2e-1.tar")
+    with pytest.raises(testing.ActionFailed, match=with_facts("could not be downloaded", "cannot be read")):
+        run(machine, "restore-backup", file="20261221T033000Z-4f1c9a2e-1.tar")
     assert not list(paths.BACKUPS.glob("*.tar"))
 
 
