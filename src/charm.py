@@ -6,6 +6,10 @@ The event handlers contain no logic.
 
 from __future__ import annotations
 
+import python_check  # noqa: F401
+
+# isort: split
+
 import logging
 import os
 import sqlite3

@@ -13,6 +13,9 @@ START_PERMIT = Path("/run/ha-controller/start-permit")
 JOBS_SOCKET = Path("/run/ha-controller/jobs.socket")
 JOBS_DIR = Path("/var/lib/ha-controller-jobs")
 JOBS_TMP_LINK = Path("/var/lib/ha-controller-job-tmp")  # A symlink to /tmp. See ha-controller-job@.service.j2.
+# The copies of the code that controllerd and hactl run from, and the unit file that the next planned restart installs.
+CODE_DIR = Path("/var/lib/ha-controller-code")
+NEXT_UNIT_FILE = CODE_DIR / "next.service"
 HACTL = Path("/usr/local/bin/hactl")
 # After apt has replaced a library, needrestart restarts the services that use it, except those that this file names.
 NEEDRESTART = Path("/etc/needrestart/conf.d/ha-controller.conf")

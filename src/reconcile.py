@@ -33,7 +33,7 @@ from hook_facts import Facts
 from hook_status import HookStatus
 from jobs import settings_file
 from monitoring import endpoint, relations
-from refresh import rolling_restart
+from refresh import installed_copy, rolling_restart
 from removal import handover, old_data
 from tls import api_certificate
 
@@ -171,8 +171,11 @@ class Reconciler:
 
     def _install_controllerd(self, facts: Facts) -> bool:
         """Install controllerd's code and service, and return whether it must restart to use them."""
-        with self.status.report_disk_errors():
-            return workload.install(self._charm.charm_dir, self._unit.name, facts.options)
+        try:
+            with self.status.report_disk_errors():
+                return workload.install(self._charm.charm_dir, self._unit.name, facts.options)
+        except installed_copy.CannotStart as error:
+            self.status.add(error.problem)
         return False
 
     def _apply_options(self, facts: Facts) -> None:
@@ -288,11 +291,12 @@ class Reconciler:
 
     def _start(self, *, restart: bool) -> bool:
         try:
-            return workload.ensure_running(restart=restart)
+            with self.status.report_disk_errors():
+                return workload.ensure_running(restart=restart)
         except systemd.SystemdError as error:
             logger.error("%s", error)
             self.status.add(Code.DAEMON_FAILED(service=workload.SERVICE))
-            return False
+        return False
 
     def _start_leaving_member_and_wait(self) -> None:
         if self._start_leaving_member(hook_facts.identity()):

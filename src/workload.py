@@ -1,8 +1,8 @@
 """Installs and runs controllerd as a systemd service, and puts hactl on the PATH.
 
-Both run from the charm directory, and nothing is downloaded. The service starts at boot, unless an operator has stopped
-it on purpose (`controller.unit.hold`). After a boot, controllerd may have to wait for a hook before it starts its node
-(`dbaccessor.member.policy.after_reboot`).
+Both run from a copy of the charm's code (`refresh.installed_copy`), and nothing is downloaded. The service starts at
+boot, unless an operator has stopped it on purpose (`controller.unit.hold`). After a boot, controllerd may have to wait
+for a hook before it starts its node (`dbaccessor.member.policy.after_reboot`).
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ import logging
 import os
 import re
 import shlex
-import sys
+import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 from charmlibs import systemd
@@ -30,6 +30,7 @@ from dbaccessor.problems.problem import Problem
 from dbaccessor.support import files
 from jobs import runs, services
 from options import LOG_LEVEL_DEFAULT, Options
+from refresh import installed_copy
 from topology import Goal
 
 logger = logging.getLogger(__name__)
@@ -53,25 +54,27 @@ logging.getLogger("charmlibs.systemd").setLevel(logging.INFO)
 def install(charm_dir: Path, unit: str, options: Options) -> bool:
     """Write the systemd unit file and hactl, and create the state directory. Return whether controllerd must restart.
 
-    Before this function changes the unit file, it creates the file `restart-due`. `clear_pending_restart` deletes that
-    file after controllerd has restarted. If a hook fails in between, only `restart-due` tells the next hook that a
-    restart is due.
+    A changed unit file only takes effect when the charm restarts controllerd (`ensure_running`). Until then, a crash or
+    a reboot starts the old code. The file `restart-due` exists from the change until that restart has succeeded.
 
-    Raises `old_release.StillRunning` before it changes anything.
+    Raises `old_release.StillRunning` and `installed_copy.CannotStart` before it changes anything.
     """
     paths.STATE_DIR.mkdir(mode=0o700, parents=True, exist_ok=True)
     paths.STATE_DIR.chmod(0o700)
     with contextlib.suppress(OSError):  # Trouble with a separate backup disk must not keep controllerd from starting.
         paths.BACKUPS.mkdir(mode=0o700, exist_ok=True)
-    environment = _build_environment(charm_dir)
-    code = code_digest(charm_dir, options.restart_key)
+    code_digest = installed_copy.digest(charm_dir)
+    code = hashlib.sha256(f"{code_digest} {options.restart_key}".encode()).hexdigest()[:16]
     marker = paths.STATE_DIR / RESTART_DUE
-    if installed_code() not in ("", code) or marker.exists():
+    active_code = _search(_CODE, paths.UNIT_FILE)
+    if active_code not in (None, code) or marker.exists():
         old_release.check()
+    copy = installed_copy.ensure(charm_dir, code_digest, is_replacement=paths.UNIT_FILE.exists())
+    environment = copy.environment
     hactl = _render(
         "hactl.j2",
         unit=unit,
-        python=sys.executable,
+        python=copy.python,
         # hactl needs the last two variables to stop and start the service when it replaces data
         # (`controller.hactl.unit_service`).
         environment={
@@ -83,7 +86,7 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
     service = _render(
         "ha-controller.service.j2",
         unit=unit,
-        python=sys.executable,
+        python=copy.python,
         state_dir=paths.STATE_DIR,
         data_dir=paths.STATE_DIR.resolve(),
         start_permit=paths.START_PERMIT,
@@ -104,23 +107,39 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
         },
     )
     _write(paths.HACTL, hactl, 0o755)
-    needrestart = _render("needrestart.conf.j2", unit=unit, charm_pattern=re.escape(str(charm_dir)))
-    _write(paths.NEEDRESTART, needrestart, 0o644)
-    # A changed unit file makes a restart due. The first unit file does not, because controllerd cannot be running yet.
-    if paths.UNIT_FILE.exists() and not files.holds(paths.UNIT_FILE, service.encode(), mode=0o644):
-        marker.touch() if marker.exists() else _write(marker, f"{installed_code()}\n", 0o600)
-    has_new_job_units = services.write(unit)
-    changed = _write(paths.UNIT_FILE, service, 0o644)
+    _write(paths.NEEDRESTART, _render("needrestart.conf.j2", unit=unit), 0o644)
+    must_reload = services.write(unit)
+    if not paths.UNIT_FILE.exists():
+        must_reload |= _write(paths.UNIT_FILE, service, 0o644)
+    if files.holds(paths.UNIT_FILE, service.encode(), mode=0o644):
+        paths.NEXT_UNIT_FILE.unlink(missing_ok=True)
+    else:
+        if not marker.exists():
+            _write(marker, f"{active_code or ''}\n", 0o600)
+        if _write(paths.NEXT_UNIT_FILE, service, 0o644):
+            marker.touch()
     if not _boot_link().is_symlink():
         # Create the symlink directly, because on a full disk, `systemctl enable` fails without giving the cause.
         _boot_link().parent.mkdir(exist_ok=True)
         _boot_link().symlink_to(paths.UNIT_FILE)
-    due = marker.exists()
-    if changed:
-        logger.info("%s written", paths.UNIT_FILE)
-    if changed or due or has_new_job_units:
+    if must_reload:
         systemd.daemon_reload()
-    return due
+    _delete_unused_code()
+    return marker.exists()
+
+
+def _delete_unused_code() -> None:
+    installed_copy.delete_unused((paths.UNIT_FILE, paths.NEXT_UNIT_FILE, paths.HACTL))
+
+
+def _activate_next_unit_file() -> None:
+    """Make systemd use the pending unit file, if there is one."""
+    if paths.NEXT_UNIT_FILE.exists():
+        _write(paths.UNIT_FILE, paths.NEXT_UNIT_FILE.read_text(), 0o644)
+        logger.info("%s written", paths.UNIT_FILE)
+    if (paths.STATE_DIR / RESTART_DUE).exists():  # An earlier hook may have failed just before the reload.
+        systemd.daemon_reload()
+    paths.NEXT_UNIT_FILE.unlink(missing_ok=True)
 
 
 def confinement_note() -> Problem | None:
@@ -160,26 +179,29 @@ def is_refresh_rolled_back(running: str) -> bool:
 
 
 def clear_pending_restart() -> None:
-    """Record that no restart is due any more."""
+    """Record that controllerd runs the installed code, so that no restart is due any more."""
+    if paths.NEXT_UNIT_FILE.exists():
+        _activate_next_unit_file()
     (paths.STATE_DIR / RESTART_DUE).unlink(missing_ok=True)
 
 
 def installed_code() -> str:
-    """Return the code digest in the installed unit file, or "" if there is no service."""
-    try:
-        match = _CODE.search(paths.UNIT_FILE.read_text())
-    except FileNotFoundError:
-        return ""
-    return match[1] if match else ""
+    """Return the code digest in the newest unit file, which may be pending, or "" if there is no service."""
+    return _search(_CODE, paths.NEXT_UNIT_FILE, paths.UNIT_FILE) or ""
 
 
 def log_level() -> str:
-    """Return the log level in the installed unit file, or the default if there is none."""
-    try:
-        match = _LOG_LEVEL.search(paths.UNIT_FILE.read_text())
-    except FileNotFoundError:
-        match = None
-    return match[1] if match else LOG_LEVEL_DEFAULT
+    """Return the log level in the newest unit file, or the default if there is none."""
+    return _search(_LOG_LEVEL, paths.NEXT_UNIT_FILE, paths.UNIT_FILE) or LOG_LEVEL_DEFAULT
+
+
+def _search(pattern: re.Pattern[str], *unit_files: Path) -> str | None:
+    """Return the pattern's group in the first of these files that has a match."""
+    for file in unit_files:
+        with contextlib.suppress(FileNotFoundError):
+            if match := pattern.search(file.read_text()):
+                return match[1]
+    return None
 
 
 def is_running() -> bool:
@@ -200,8 +222,10 @@ def ensure_running(*, restart: bool) -> bool:
     if not running and runs.are_delaying_shutdown():
         return False  # Starting would cancel the operator's stop, and block this hook until the run ends.
     logger.info("%s controllerd", "restarting" if running else "starting")
+    _activate_next_unit_file()
     systemd.service_restart(SERVICE) if running else systemd.service_start(SERVICE)
     clear_pending_restart()
+    _delete_unused_code()
     return True
 
 
@@ -265,6 +289,7 @@ def remove() -> str:
     paths.START_PERMIT.unlink(missing_ok=True)
     confinement.DROP_IN.unlink(missing_ok=True)
     services.remove()
+    shutil.rmtree(paths.CODE_DIR, ignore_errors=True)
     if paths.UNIT_FILE.exists():
         _boot_link().unlink(missing_ok=True)
         paths.UNIT_FILE.unlink()
@@ -313,33 +338,6 @@ def ask_for_hook(charm_dir: Path, unit: str) -> None:
             os.posix_spawnp(command[0], command, environment, file_actions=to_devnull, setpgroup=0)
     except OSError as error:
         logger.debug("cannot start juju-exec: %s", error)
-
-
-def code_digest(charm_dir: Path, settings: str = "") -> str:
-    """Return a digest of everything controllerd starts with: libraries, modules, the service template and `settings`.
-
-    Units compare their digests, so nothing machine-specific is included, not even the Python interpreter.
-    """
-    digest = hashlib.sha256(settings.encode())
-    for file in sorted(_code_files(charm_dir)):
-        digest.update(str(file.relative_to(charm_dir)).encode())
-        digest.update(file.read_bytes())
-    # The directory name is enough for a Python package, because unlike a shared library's name, it includes the
-    # version. Look for METADATA, because a refresh may leave behind an earlier version's empty directory, which a unit
-    # that is added later would not have.
-    for metadata in sorted(charm_dir.glob("venv/lib/*/site-packages/*.dist-info/METADATA")):
-        digest.update(metadata.parent.name.encode())
-    return digest.hexdigest()[:16]
-
-
-def _build_environment(charm_dir: Path) -> dict[str, str]:
-    return {"PYTHONPATH": str(charm_dir / "lib")}
-
-
-def _code_files(charm_dir: Path) -> Iterator[Path]:
-    for pattern in ("**/*.py", "**/*.sql", "dbaccessor/dqlite/libdqlite.so.0"):
-        yield from (charm_dir / "lib").glob(pattern)
-    yield from (charm_dir / "src" / "templates").glob("ha-controller.service.j2")
 
 
 def _render(template: str, **values: object) -> str:

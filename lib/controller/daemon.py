@@ -36,7 +36,7 @@ from typing import Any, TypeVar
 
 from prometheus_client.metrics_core import Metric
 
-from controller import __version__, logs, node, schema
+from controller import __version__, logs, node
 from controller.apiserver import apiserver
 from controller.apiserver.apiserver import ApiServer
 from controller.apiserver.pages import Sources
@@ -51,7 +51,6 @@ from controller.controllerd.notifier import Notifier
 from controller.domain import domain_schema
 from controller.domain.machines import agent_census, provider_tracker
 from controller.engine import Engine, Missing
-from controller.leases import store as lease_store
 from controller.node import Fatal, Node
 from controller.plugins import installer, isolation, loader
 from controller.plugins.admission import Admission
@@ -63,7 +62,6 @@ from controller.scheduler.launcher import Launcher
 from controller.scheduler.manager import JobManager
 from controller.unit import confinement, unix_http
 from dbaccessor import errors, process
-from dbaccessor.client.aio import schema as patching
 from dbaccessor.dqlite import kernel_aio, native, udf_loader
 from dbaccessor.member import process_limits, watchdog
 from dbaccessor.member.reporting.metrics import backup_metrics
@@ -331,7 +329,6 @@ def main(arguments: list[str] | None = None) -> int:
         udf_loader.load_for_applications()
         with directory_lock.sole_owner(options.state_dir):
             log.info("controllerd %s, libdqlite %s, %s", __version__, library.version, options.state_dir)
-            _read_patches()
             cache = Cache(options.jobs_dir or Path(f"{options.state_dir.absolute()}-jobs"))
             launcher, folder = Launcher(cache, options.jobs_socket), Folder(options.state_dir)
             folder.load()
@@ -358,18 +355,6 @@ def _exit_status(status: int) -> int:
         log.warning("exiting while plugin threads are still running")
         exits.exit_now(status)
     return status
-
-
-def _read_patches() -> None:
-    """Load all schema patches into memory at start-up, when the files on disk still match this process's version.
-
-    A charm refresh replaces these files, but this process may run for days after it. If it loaded the patches on
-    demand, a new database could get a newer schema than this process understands.
-    """
-    patching.controller_patches()
-    schema.controller_patches()
-    schema.model_patches()
-    lease_store.patches()
 
 
 async def _run(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import stat
 import subprocess
+import sys
 import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -26,6 +27,8 @@ from system.typed_commands import Terminal, commands
 ROOT = Path(__file__).parents[2]
 APP = "controller"
 UNITS = [f"{APP}/{n}" for n in range(3)]
+# This passes the trial start, which has neither a unit's environment nor its data.
+FAILS_ON_A_UNIT = "import os\nassert 'HA_CONTROLLER_CODE' not in os.environ\n"
 # Prints, at each change, the time (one clock for all hosts) and which process answers on control.socket; 0: none, or
 # one that `systemctl restart` is stopping, which answers until it has handed over.
 WATCH = """
@@ -183,6 +186,7 @@ def test_three_units_that_are_refreshed_restart_one_by_one(three_units: Client, 
         before, after = changes[unit][0][1], changes[unit][-1][1]
         assert before and after and before != after, changes
         assert len({pid for _, pid in changes[unit]} - {0}) == 2, "one restart each"
+        assert len(client.exec(unit, ["ls", "/var/lib/ha-controller-code"]).stdout.split()) == 1, "only the new code"
         assert "log-level\0debug" in client.exec(unit, ["cat", f"/proc/{after}/cmdline"]).stdout
     for one, other in combinations(UNITS, 2):
         together = [
@@ -200,7 +204,7 @@ def test_broken_refresh_stops_one_unit_and_next_refresh_repairs_it(client: Clien
     old = deployed(client)
 
     with watched(client, tmp_path) as files:
-        client.call("refresh", app=APP, path=str(version(tmp_path / "broken", "raise SystemExit(1)\n")))
+        client.call("refresh", app=APP, path=str(version(tmp_path / "broken", FAILS_ON_A_UNIT)))
         waiting = f"restart pending: {UNITS[0]} must restart first"
         client.wait(
             lambda status: all(message(status, unit) == waiting for unit in UNITS[1:]), 60, "the others to wait"
@@ -214,6 +218,29 @@ def test_broken_refresh_stops_one_unit_and_next_refresh_repairs_it(client: Clien
 
         client.call("refresh", app=APP, path=str(version(tmp_path / "good", "# It starts.\n")))
         client.wait(lambda status: all_serve(client, status, old), 120, "all to serve with the code that starts")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("fault", ["missing_package", "another base"])
+def test_every_unit_still_restarts_after_a_refresh_to_a_charm_that_cannot_run(client: Client, tmp_path: Path, fault):
+    old = deployed(client)
+    broken = version(tmp_path / "broken", "import missing_package\n")
+    if fault == "another base":
+        (broken / "venv").unlink()
+        subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "empty"], check=True)
+        (broken / "venv").symlink_to(tmp_path / "empty")
+        (broken / "dispatch").write_text((broken / "dispatch").read_text() + "\n")  # Don't preload our packages.
+
+    client.call("refresh", app=APP, path=str(packed(broken)))
+
+    client.wait(lambda status: all(fault in message(status, unit) for unit in UNITS), 120, "every unit to be blocked")
+    for unit in UNITS:
+        assert client.exec(unit, ["systemctl", "restart", "ha-controller"], 60).returncode == 0
+        client.wait(lambda _, u=unit: charm_run.hactl(client, u, "status").returncode == 0, 90, "a healthy cluster")
+    client.call("refresh", app=APP, path=str(ROOT))
+    client.wait(lambda status: all_serve(client, status), 120, "all to serve")
+    assert bag(client, UNITS[0])["code"] == old
 
 
 @pytest.mark.long

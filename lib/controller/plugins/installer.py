@@ -178,7 +178,7 @@ class Installer(Poller):
 
     def _restart_problem(self) -> str | None:
         if (self._state_dir / hold.RESTART_DUE).exists():
-            return "a refresh is pending"  # A restart would also load the charm's new code, out of turn.
+            return "a refresh is pending"  # The charm is restarting the units in its own order.
         cluster = self._cluster()
         return "there is no leader" if cluster.leader is None else cluster.restart_problem()
 

@@ -65,16 +65,11 @@ _UNUSED_SECONDS = 300.0
 
 
 class Cache:
-    """Manages the directory `path`. A package is identified by the digest of its wheels. The methods raise OSError.
-
-    Create this object when controllerd starts. The constructor reads our code into memory, because a refresh replaces
-    the files on the disk, and a job must get the same version as the controllerd that serves it.
-    """
+    """Manages the directory `path`. A package is identified by the digest of its wheels. The methods raise OSError."""
 
     def __init__(self, path: Path) -> None:
         self.runtime = path.absolute() / "runtime"
         self._packages = path.absolute() / "packages"
-        self._runtime_files = _read_runtime_files()
         self._boot_id = Path("/proc/sys/kernel/random/boot_id").read_text()[:8]
         self._has_runtime = False
         self._last_needed_at: dict[Path, float] = {}
@@ -92,7 +87,7 @@ class Cache:
         """Return a package's directory, first fetching and unpacking its wheels if necessary. Also raises Refused."""
         async with self._writing:
             if not self._has_runtime or not self.runtime.exists():
-                await self._build(self.runtime, self._write_runtime)
+                await self._build(self.runtime, _write_runtime)
                 self._has_runtime = True
             if self.find(digest) is None:
                 contents = await fetch_wheels()
@@ -131,19 +126,13 @@ class Cache:
             if staging_dir.exists():
                 await asyncio.to_thread(shutil.rmtree, staging_dir, ignore_errors=True)
 
-    def _write_runtime(self, directory: Path) -> None:
-        for name, content in self._runtime_files.items():
-            (directory / name).parent.mkdir(parents=True, exist_ok=True)
-            (directory / name).write_bytes(content)
 
-
-def _read_runtime_files() -> dict[Path, bytes]:
-    """Return the contents of the runtime's files, by relative path."""
+def _write_runtime(directory: Path) -> None:
     files = {path: text.encode() for path, text in _METADATA.items()}
-    for pattern in _RUNTIME:
-        for file in _LIB.glob(pattern):
-            files[file.relative_to(_LIB)] = file.read_bytes()
-    return files
+    files |= {file.relative_to(_LIB): file.read_bytes() for pattern in _RUNTIME for file in _LIB.glob(pattern)}
+    for name, content in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_bytes(content)
 
 
 async def _compile(directory: Path) -> None:

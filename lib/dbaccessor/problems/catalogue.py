@@ -341,6 +341,8 @@ class Code(Definition):
         "to start it: juju run {unit} start-service")
     DAEMON_STOPPING = (LOCAL, MAINTENANCE, "a stop is {detail}")
     DAEMON_TOO_OLD = (LOCAL, BLOCKED, "controllerd {detail}:", "{upgrade}")
+    NEW_CODE_FAILS = (LOCAL, BLOCKED, "this charm's code was not installed: {detail}",
+        "correct that, or refresh to the previous charm")
     RESTART_PENDING = (LOCAL, WAITING, "restart pending: {detail}")
     REFRESH_PAUSED = (LOCAL, BLOCKED, "restart pending: paused after {after}",
         "to continue: juju run {unit} resume-refresh")

@@ -9,6 +9,8 @@ import dataclasses
 import datetime
 import ipaddress
 import json
+import os
+import sys
 from collections.abc import Callable
 from hashlib import sha256
 from pathlib import Path
@@ -32,7 +34,7 @@ from dbaccessor import conf
 from dbaccessor.member.policy import headline
 from dbaccessor.network.tls import signing
 from fakes.application_databases import FakeDatabases
-from refresh import restarts
+from refresh import installed_copy, restarts
 from removal import handover
 from samples.statuses import typed
 from tls import certificate_secret, certificates
@@ -232,9 +234,15 @@ class Machine:
         self.keep_key(KEY, REQUEST)
         (self.charm_dir / "lib" / "controller").mkdir(parents=True)
         (self.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 1\n")
+        (self.charm_dir / "venv" / "bin").mkdir(parents=True)
+        (self.charm_dir / "venv" / "bin" / "python").symlink_to(os.path.realpath(sys.executable))
         self.be_unit(0)
         monkeypatch.setattr(paths, "STATE_DIR", self.state_dir)
         monkeypatch.setattr(paths, "UNIT_FILE", root / "system" / "ha-controller.service")
+        monkeypatch.setattr(paths, "CODE_DIR", root / "code")
+        monkeypatch.setattr(paths, "NEXT_UNIT_FILE", root / "code" / "next.service")
+        monkeypatch.setattr(installed_copy, "_try_start", lambda _: None)
+        monkeypatch.setattr(installed_copy, "_sync_file_system", lambda _: None)
         monkeypatch.setattr(paths, "HACTL", root / "bin" / "hactl")
         monkeypatch.setattr(paths, "START_PERMIT", root / "run" / "start-permit")
         monkeypatch.setattr(paths, "JOBS_SOCKET", root / "run" / "jobs.socket")
@@ -295,7 +303,11 @@ class Machine:
 
     def content(self) -> dict[str, str]:
         """Return the text of every file that the charm wrote, excluding sockets."""
-        files = (p for p in sorted(self.root.rglob("*")) if p.is_file() and self.charm_dir not in p.parents)
+        files = (
+            p
+            for p in sorted(self.root.rglob("*"))
+            if p.is_file() and {self.charm_dir, self.root / "code"}.isdisjoint(p.parents)
+        )
         texts = {str(p.relative_to(self.root)): p.read_text() for p in files}
         return {name: text for name, text in texts.items() if self._given.get(name) != text}
 

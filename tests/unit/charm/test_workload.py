@@ -14,11 +14,14 @@ import paths
 import workload
 from backup import schedule
 from dbaccessor.support import files
-from fakes.charm_machine import Machine
+from fakes.charm_machine import Machine, state
 from jobs import services
+from message_facts import has_facts
 from options import Options
+from refresh import installed_copy
 
 UNIT = "control/0"
+TRY_START = installed_copy._try_start
 
 
 def service(machine: Machine) -> configparser.RawConfigParser:
@@ -34,15 +37,17 @@ def environment(text: str) -> dict[str, str]:
     return dict(shlex.split(line)[0].split("=", 1) for line in lines)
 
 
-def test_the_service_runs_controllerd_with_the_charm_s_own_python_and_code(machine: Machine):
+def test_the_service_runs_controllerd_from_a_copy_of_the_charms_python_and_code(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
+    (copy,) = paths.CODE_DIR.iterdir()
 
     command = service(machine)["Service"]["ExecStart"]
     variables = environment(paths.UNIT_FILE.read_text())
     files = f"--state-dir {paths.STATE_DIR} --start-permit {paths.START_PERMIT}"
     jobs = f"--jobs-dir {paths.JOBS_DIR} --jobs-socket {paths.JOBS_SOCKET}"
-    assert command == f"{sys.executable} -m controller.daemon {files} {jobs} --log-level info"
-    assert variables["PYTHONPATH"] == f"{machine.charm_dir}/lib"
+    assert command == f"{copy}/venv/bin/python -m controller.daemon {files} {jobs} --log-level info"
+    assert variables["PYTHONPATH"] == f"{copy}/lib"
+    assert (copy / "lib/controller/daemon.py").read_text() == "version = 1\n"
 
 
 def test_service_always_restarts_and_starts_at_boot(machine: Machine):
@@ -133,6 +138,71 @@ def test_a_restart_stays_due_until_it_was_done(machine: Machine):
     assert not workload.install(machine.charm_dir, UNIT, Options())
 
 
+def started_version() -> str:
+    """Return the code that systemd would start now."""
+    return Path(environment(paths.UNIT_FILE.read_text())["PYTHONPATH"], "controller/daemon.py").read_text()
+
+
+def test_a_crash_starts_the_old_code_until_the_charm_restarts_the_service(machine: Machine):
+    workload.install(machine.charm_dir, UNIT, Options())
+    machine.systemd.running = True
+    for version in (2, 3):
+        (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text(f"version = {version}\n")
+        workload.install(machine.charm_dir, UNIT, Options())
+    assert started_version() == "version = 1\n"
+    assert len(list(paths.CODE_DIR.glob("*/lib"))) == 2
+
+    workload.ensure_running(restart=True)
+
+    assert started_version() == "version = 3\n"
+    assert len(list(paths.CODE_DIR.iterdir())) == 1
+    workload.remove()
+    assert not paths.CODE_DIR.exists()
+
+
+def test_old_code_is_kept_while_a_command_runs_from_it(machine: Machine):
+    workload.install(machine.charm_dir, UNIT, Options())
+    (old,) = paths.CODE_DIR.iterdir()
+    (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 2\n")
+    command = [old / "venv/bin/python", "-c", "import sys; print(flush=True); sys.stdin.read()"]
+
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        workload.install(machine.charm_dir, UNIT, Options())
+        workload.ensure_running(restart=True)
+        assert old.exists()
+    workload.install(machine.charm_dir, UNIT, Options())
+
+    assert not old.exists()
+
+
+def test_code_that_cannot_start_replaces_nothing(machine: Machine, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(installed_copy, "_try_start", TRY_START)
+    workload.install(machine.charm_dir, UNIT, Options())
+    before = paths.UNIT_FILE.read_text(), paths.HACTL.read_text(), list(paths.CODE_DIR.iterdir())
+    (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text("import missing_package\n")
+
+    out = machine.run(machine.context.on.install(), state(None))
+
+    assert out.unit_status.name == "blocked"
+    assert has_facts(out.unit_status.message, "missing_package", "refresh")
+    assert (paths.UNIT_FILE.read_text(), paths.HACTL.read_text(), list(paths.CODE_DIR.iterdir())) == before
+
+
+@pytest.mark.parametrize(("event", "status"), [("hooks/upgrade-charm", 0), ("hooks/stop", 1), ("actions/run-job", 1)])
+def test_a_charm_for_another_python_blocks_the_unit_and_fails_only_where_it_must(tmp_path: Path, event, status):
+    (tmp_path / "ops" / "__pycache__").mkdir(parents=True)
+    (tmp_path / "status-set").write_text('#!/bin/sh\necho "$@"\n')
+    (tmp_path / "status-set").chmod(0o755)
+    variables = {"PATH": str(tmp_path), "PYTHONPATH": str(tmp_path), "JUJU_DISPATCH_PATH": event}
+    command = [sys.executable, "-S", Path(workload.__file__).with_name("charm.py")]
+
+    hook = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+
+    assert hook.returncode == status
+    assert has_facts(hook.stdout, "blocked", "another base", "refresh")
+
+
 def test_restart_due_is_written_before_the_unit_file(machine: Machine, monkeypatch: pytest.MonkeyPatch):
     workload.install(machine.charm_dir, UNIT, Options())
     (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 2\n")
@@ -147,7 +217,7 @@ def test_restart_due_is_written_before_the_unit_file(machine: Machine, monkeypat
     monkeypatch.setattr(files, "replace", watched)
     workload.install(machine.charm_dir, UNIT, Options())
 
-    assert written == ["restart-due", "ha-controller.service"]
+    assert written == ["hactl", "restart-due", "next.service"]
 
 
 @pytest.mark.parametrize("change", ["module", "new module", "schema", "library"])
@@ -194,15 +264,15 @@ def test_only_the_charms_own_packages_count_as_code(machine: Machine, monkeypatc
 
 
 @pytest.mark.needs("perl")
-def test_needrestart_spares_runs_backups_and_a_pending_refresh(machine: Machine):
+def test_needrestart_spares_runs_and_backups(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
-    spared = [services.SERVICE.replace("@", "@3-17-0"), schedule.SERVICE, f"{machine.charm_dir}/lib/libdqlite.so.0"]
+    spared = [services.SERVICE.replace("@", "@3-17-0"), schedule.SERVICE]
     program = """
-        do shift or die $@;
-        @rules = (grep(!$nrconf{override_rc}{$_}, keys %{$nrconf{override_rc}}), @{$nrconf{blacklist_mappings}});
+        defined(do shift) or die $@;
+        @rules = grep(!$nrconf{override_rc}{$_}, keys %{$nrconf{override_rc}});
         for $name (@ARGV) { print "$name\n" if grep { $name =~ $_ } @rules }
     """
-    command = ["perl", "-e", program, paths.NEEDRESTART, *spared, workload.SERVICE, "/usr/lib/libssl.so.3"]
+    command = ["perl", "-e", program, paths.NEEDRESTART, *spared, workload.SERVICE]
 
     assert subprocess.check_output(command, text=True).splitlines() == spared
 

@@ -69,9 +69,7 @@ class ProviderTracker:
         if config[paused_copy.KEY]:
             raise NotDone(paused_copy.REASON)
         if url := config[LOCAL_PROVIDER]:
-            # Instances can be listed and stopped without the agent's code. Starting one retries the packing.
-            with contextlib.suppress(OSError):
-                await self._pack_agent()
+            await self._pack_agent()
             return LocalProvider(url, {"controller": cluster, "model": model}, asker, config[LOCAL_PROVIDER_CA])
         await self._loaded.wait()
         if self._project is None or self._settings is None:

@@ -26,6 +26,7 @@ from fakes.charm_machine import (
     with_relation,
 )
 from message_facts import has_facts, with_facts
+from options import Options
 from refresh import restarts
 from tls import certificates
 
@@ -99,7 +100,8 @@ def refreshed(machine: Machine, number: int) -> tuple[testing.State, testing.Sta
     machine.be_unit(number)
     machine.units(0, 1, 2)
     machine.controllerd.serve(members=3, here=number)
-    old = UnitBag(code=workload.code_digest(machine.charm_dir), serves_with=workload.code_digest(machine.charm_dir))
+    workload.install(machine.charm_dir, f"{APP}/{number}", Options())
+    old = UnitBag(code=workload.installed_code(), serves_with=workload.installed_code())
     bags = {f"unit{n}": dataclasses.replace(old, controller_id=str(n)) for n in numbers}
     peers = relation(app, UnitBag(str(number), "10.0.0.4"), **bags)
     served = machine.run(machine.context.on.start(), state(peers, "10.0.0.4/24", leader=False))
@@ -120,7 +122,7 @@ def test_only_one_of_three_refreshed_units_restarts_first(monkeypatch: pytest.Mo
         calls.append(machine.systemd.calls)
         said.append(f"{out.unit_status.name}: {out.unit_status.message}")
 
-    assert calls == [["daemon-reload", "restart ha-controller.service"], ["daemon-reload"], ["daemon-reload"]]
+    assert calls == [["daemon-reload", "restart ha-controller.service"], [], []]
     assert said[1] == said[2]
     assert has_facts(said[1], "waiting: restart pending", f"{APP}/0", "10 minutes")
 
@@ -128,7 +130,7 @@ def test_only_one_of_three_refreshed_units_restarts_first(monkeypatch: pytest.Mo
 def test_unit_restarts_once_the_previous_unit_serves(machine: Machine):
     with machine.controllerd:
         _, out = refreshed(machine, 1)
-        assert machine.systemd.calls == ["daemon-reload"]
+        assert machine.systemd.calls == []
         given = first_serves(out)
         event = machine.context.on.relation_changed(relation_of(given), remote_unit=0)
         after = machine.run(event, given)

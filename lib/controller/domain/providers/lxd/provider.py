@@ -32,7 +32,7 @@ STEP_SECONDS = 180.0
 ABI = str(sysconfig.get_config_var("SOABI"))
 
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
-_GUEST: Final = inspect.getsource(guest)  # Read now, because a refresh of the charm replaces the file.
+_GUEST: Final = inspect.getsource(guest)
 # Checks the image, and then runs `guest`. The arguments are ABI and Python's arguments.
 _INSTALL: Final = f"""
 unfit() {{ echo "$1"; exit {guest.UNFIT}; }}

@@ -14,7 +14,6 @@ from controller.domain.addresses.controller_config import LOCAL_PROVIDER, Contro
 from controller.domain.machines import agent_files, provider_tracker, tables
 from controller.domain.models import store
 from controller.domain.providers.interface import NotDone
-from controller.domain.providers.local import LocalProvider
 from controller.unit import lxd_settings
 from dbaccessor import errors
 from fakes import fake_lxd, sqlite_database
@@ -97,17 +96,6 @@ def test_the_agent_is_packed_once_off_the_event_loop_for_the_local_provider(tmp_
 
     assert len(packing_threads) == 1
     assert packing_threads[0] is not threading.main_thread()
-
-
-def test_the_local_provider_is_found_even_if_the_agent_cannot_be_packed(tmp_path: Path, monkeypatch):
-    monkeypatch.setattr(agent_files, "code", (tmp_path / "removed by a refresh.py").read_bytes)
-
-    async def story():
-        async with tracking(tmp_path) as (tracker, _, database):
-            await ControllerConfig(database).set({LOCAL_PROVIDER: "unix:///cloud"})
-            return await tracker.find(MODEL, "")
-
-    assert isinstance(asyncio.run(story()), LocalProvider)
 
 
 def test_an_outage_is_a_problem_until_it_ends(tmp_path: Path):
