@@ -12,7 +12,7 @@ START_PERMIT = Path("/run/ha-controller/start-permit")
 # controllerd connects here for each run of a job, and keeps the jobs' code in JOBS_DIR, which every user can read.
 JOBS_SOCKET = Path("/run/ha-controller/jobs.socket")
 JOBS_DIR = Path("/var/lib/ha-controller-jobs")
-JOBS_TMP_LINK = Path("/var/lib/ha-controller-job-tmp")  # A symlink to /tmp. See ha-controller-job@.service.j2.
+JOBS_TMP_LINK = Path("/var/lib/ha-controller-job-tmp")  # A symlink to /tmp. See ha-controller-job-run@.service.j2.
 # The copies of the code that controllerd and hactl run from, and the unit file that the next planned restart installs.
 CODE_DIR = Path("/var/lib/ha-controller-code")
 NEXT_UNIT_FILE = CODE_DIR / "next.service"

@@ -24,8 +24,10 @@ def test_install_writes_the_service_and_hactl_and_starts_nothing(machine: Machin
     machine.run(machine.context.on.install(), state(None))
 
     at_boot = "system/multi-user.target.wants/ha-controller.service"
-    units = {f"system/{name}" for name in (workload.SERVICE, services.SOCKET, services.SERVICE, services.SLICE)}
-    assert set(machine.content()) == {"bin/hactl", "needrestart.conf", *units, at_boot, "state/job-settings.json"}
+    job_units = (services.SOCKET, services.STARTER, services.SERVICE, services.SLICE)
+    units = {f"system/{name}" for name in (workload.SERVICE, *job_units)}
+    scripts = {"bin/hactl", "ha-controller-job-handoff.py"}
+    assert set(machine.content()) == {*scripts, "needrestart.conf", *units, at_boot, "state/job-settings.json"}
     assert machine.systemd.calls == ["daemon-reload"]
 
 

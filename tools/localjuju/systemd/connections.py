@@ -37,6 +37,13 @@ def listen(spec: unit_file.Socket, serve: Callable[[socket.socket], None]) -> Ca
     return close
 
 
+def connect(path: str) -> socket.socket:
+    """Return a connection to the socket that `StandardInput=file:` names. Raises OSError."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(path)
+        return connection.dup()
+
+
 def free_user(taken: Collection[int | None]) -> int:
     return next(uid for uid in _DYNAMIC_USERS if uid not in taken)
 

@@ -2,7 +2,8 @@
 
 It supports the simple, exec, notify and oneshot service types, as well as `Restart`, start limits, timeouts, kill mode,
 resource limits, niceness and environment. It also supports drop-ins, `Wants`, `PartOf`, `DynamicUser`, and sockets with
-`Accept=yes`, whose services get the connection as their standard input.
+`Accept=yes`, whose services get the connection as their standard input. An instance of a template can also be started
+by name, if `StandardInput=file:` names a socket.
 
 systemd tracks a service's processes with a control group. Here each service leads its own session, and its processes
 are found by that session or by its dynamic user.
@@ -15,6 +16,7 @@ import contextlib
 import itertools
 import os
 import pwd
+import re
 import shutil
 import signal
 import socket
@@ -22,7 +24,7 @@ import subprocess
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from localjuju import forks, namespaces
@@ -59,7 +61,7 @@ class Running:
     ready: asyncio.Event = field(default_factory=asyncio.Event)
     keeper: asyncio.Task[None] | None = None
     frozen: bool = False
-    connection: socket.socket | None = None  # Set for a socket-activated instance.
+    connection: socket.socket | None = None  # The standard input of a template's instance.
     uid: int | None = None  # Set if the service has a dynamic user.
     close_listener: Callable[[], None] | None = None  # Set for a socket unit.
 
@@ -187,6 +189,10 @@ class Supervisor:
         name = name if "." in name.rpartition("/")[2] else name + ".service"
         if name in self.services and self.services[name].connection:
             return self.services[name]
+        template = re.sub(r"@.+\.", "@.", name)
+        if template != name and (UNIT_FOLDER / template).exists() and (spec := self._spec(template)).input_socket:
+            instance = name.partition("@")[2].removesuffix(".service")
+            return Running(name, replace(spec, input_socket=spec.input_socket.replace("%i", instance)))
         path = UNIT_FOLDER / name
         if name not in self._specs:
             if not path.exists():
@@ -208,12 +214,16 @@ class Supervisor:
         return self._specs[name]
 
     def _serve(self, template: str, connection: socket.socket) -> None:
-        """Run an instance of a socket's service for one connection, and then forget it."""
+        """Run an instance of a socket's service for one connection."""
         try:
             running = Running(template.replace("@", f"@{next(self._instances)}"), self._spec(template))
         except (OSError, unit_file.BadUnitFile):
             connection.close()
             return
+        self._run_instance(running, connection)
+
+    def _run_instance(self, running: Running, connection: socket.socket) -> None:
+        """Run an instance of a template with this standard input, and then forget it."""
         running.connection, self.services[running.name] = connection, running
 
         async def run() -> None:
@@ -237,6 +247,9 @@ class Supervisor:
                 running.spec.socket, lambda connection: self._serve(template, connection)
             )
             running.become("active", "listening")
+            return
+        if running.spec.input_socket:
+            self._run_instance(running, connections.connect(running.spec.input_socket))
             return
         for name in running.spec.wants:
             with contextlib.suppress(Refused, unit_file.BadUnitFile, OSError):
@@ -345,7 +358,10 @@ class Supervisor:
 
     @contextlib.contextmanager
     def _notify_socket(self, running: Running) -> Iterator[dict[str, str]]:
-        """Listen for sd_notify messages: READY=1 activates the service, and EXTEND_TIMEOUT_USEC delays SIGKILL."""
+        """Listen for sd_notify messages: READY=1 activates the service, and EXTEND_TIMEOUT_USEC delays SIGKILL.
+
+        A descriptor that is sent for the file descriptor store stays open until the service has been killed.
+        """
         if not running.spec.may_notify:
             yield {}
             return
@@ -353,12 +369,16 @@ class Supervisor:
         Path(address).unlink(missing_ok=True)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         listener.bind(address)
+        Path(address).chmod(0o666)
+        stored: list[int] = []
         listener.setblocking(False)
         loop = asyncio.get_running_loop()
 
         def on_notification() -> None:
             with contextlib.suppress(BlockingIOError):
-                for line in listener.recv(4096).splitlines():
+                message, descriptors, _, _ = socket.recv_fds(listener, bufsize=4096, maxfds=1)
+                stored.extend(descriptors)
+                for line in message.splitlines():
                     name, _, value = line.partition(b"=")
                     if line == b"READY=1":
                         self._mark_running(running)
@@ -371,6 +391,8 @@ class Supervisor:
         finally:
             loop.remove_reader(listener)
             listener.close()
+            for descriptor in stored:
+                os.close(descriptor)
             Path(address).unlink(missing_ok=True)
 
     async def stop(self, running: Running) -> None:

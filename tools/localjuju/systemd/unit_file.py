@@ -73,6 +73,7 @@ class Service:
     part_of: tuple[str, ...] = ()
     socket: Socket | None = None  # Only in a socket's unit.
     has_dynamic_user: bool = False
+    input_socket: str = ""  # The path in StandardInput=file:, which must be a Unix socket here.
     keeps_run_folders: bool = False
     may_notify: bool = False
     identifier: str = ""  # For `journalctl -t`.
@@ -174,6 +175,7 @@ def parse(name: str, text: str) -> Service:
         wants=tuple(w for v in all_values("Wants", "Unit") for w in v.split()),
         part_of=part_of,
         has_dynamic_user=_parse_bool(last("Service", "DynamicUser")),
+        input_socket=last("Service", "StandardInput").partition("file:")[2],
         keeps_run_folders=_parse_bool(last("Service", "RuntimeDirectoryPreserve")),
         may_notify=kind == "notify" or last("Service", "NotifyAccess", "none") != "none",
         identifier=last("Service", "SyslogIdentifier"),

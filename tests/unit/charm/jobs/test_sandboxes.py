@@ -5,8 +5,11 @@ import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
+import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -59,7 +62,8 @@ def manifold(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
 def test_systemd_rates_controllerd_and_jobs_as_confined(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
 
-    analyze("verify", "--man=no", paths.UNIT_FILE.with_name(services.SOCKET), paths.UNIT_FILE.with_name(services.SLICE))
+    job_units = (services.SOCKET, services.STARTER, services.SERVICE, services.SLICE)
+    analyze("verify", "--man=no", *map(paths.UNIT_FILE.with_name, job_units))
     assert exposure(paths.UNIT_FILE) <= 4.0
     assert exposure(paths.UNIT_FILE.with_name(services.SERVICE)) <= 2.5
 
@@ -142,12 +146,94 @@ def test_prestart_caches_the_bytecode_of_controllerd(tmp_path: Path):
     assert output() == "imported\n"
 
 
-def test_the_user_of_a_run_has_a_short_enough_name_on_the_charms_base(machine: Machine):
-    """Later versions of systemd add a socket cookie and a pidfd id to the instance. A new base must allow for them."""
-    longest_instance = {"ubuntu@24.04": f"{2**32 - 1}-{2**22}-0"}
-    (base,) = set(re.findall(r"ubuntu@[\d.]+", (Path(__file__).parents[4] / "charmcraft.yaml").read_text()))
-    workload.install(machine.charm_dir, UNIT, Options())
+def setting(unit: str, name: str) -> str:
+    (value,) = re.findall(rf"^{name}=(.*)", paths.UNIT_FILE.with_name(unit).read_text(), re.MULTILINE)
+    return value
 
-    (user,) = re.findall(r"\nUser=(.*)", paths.UNIT_FILE.with_name(services.SERVICE).read_text())
 
-    assert len(user.replace("%i", longest_instance[base])) <= 31
+@pytest.fixture
+def run_dir(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """Install the charm, with the jobs' socket in a directory whose path is short enough for a socket address."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+        monkeypatch.setattr(paths, "JOBS_SOCKET", Path(directory, "jobs.socket"))
+        workload.install(machine.charm_dir, UNIT, Options())
+        yield Path(directory)
+
+
+def start_starter(connection: socket.socket, directory: Path, systemctl: str) -> subprocess.Popen[str]:
+    """Run the command of the socket's service, with this shell command as systemctl."""
+    (directory / "systemctl").write_text(f"#!/bin/sh\n{systemctl}\n")
+    (directory / "systemctl").chmod(0o755)
+    return subprocess.Popen(
+        setting(services.STARTER, "ExecStart").split(),
+        stdin=connection.fileno(),
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        env={"PATH": str(directory)},
+        text=True,
+    )
+
+
+def hand_over(connection: socket.socket, directory: Path, notify_socket: Path) -> str:
+    """Do what systemd does for a connection, with a supervisor that only greets. Return the name of the run's user."""
+    (directory / "greeter.py").write_text("import os; os.write(0, __name__.encode())")
+    command = setting(services.SERVICE, "ExecStart").replace("controller.jobs.supervisor", "greeter").split()
+    with start_starter(connection, directory, 'echo "$@"') as starter, socket.socket(socket.AF_UNIX) as standard_input:
+        service = starter.stdout.readline().split()[-1]
+        instance = service.partition("@")[2].removesuffix(".service")
+        assert service.replace(instance, "") == services.SERVICE
+        standard_input.connect(setting(services.SERVICE, "StandardInput").removeprefix("file:").replace("%i", instance))
+        environment = {"PYTHONPATH": str(directory), "NOTIFY_SOCKET": str(notify_socket)}
+        subprocess.run(command, stdin=standard_input.fileno(), env=environment, check=True)
+    assert starter.returncode == 0
+    return setting(services.SERVICE, "User").replace("%i", instance)
+
+
+@pytest.fixture
+def notifications(run_dir: Path) -> Iterator[socket.socket]:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+        listener.bind(str(run_dir / "notify"))
+        listener.setblocking(False)
+        yield listener
+
+
+def test_each_run_has_its_own_valid_user_name(run_dir: Path, tmp_path: Path, notifications: socket.socket):
+    """The name must not depend on the instance name from the socket, which grows with the uptime since systemd 258."""
+    controllerd, connection = socket.socketpair()
+
+    with controllerd, connection:
+        users = {hand_over(connection, tmp_path, run_dir / "notify") for _ in range(2)}
+
+    assert len(users) == 2
+    assert all(re.fullmatch(r"[a-z][a-z0-9]{,30}", user) for user in users)
+    assert setting(services.SERVICE, "DynamicUser") == "yes"
+    assert not [path for path in run_dir.iterdir() if path.is_socket() and path.name != "notify"]
+
+
+def test_a_runs_connection_stays_open_until_systemd_releases_it(
+    run_dir: Path, tmp_path: Path, notifications: socket.socket
+):
+    controllerd, connection = socket.socketpair()
+    controllerd.setblocking(False)
+
+    with controllerd:
+        with connection:
+            hand_over(connection, tmp_path, run_dir / "notify")
+
+        assert controllerd.recv(100) == b"__main__"
+        with pytest.raises(BlockingIOError):
+            controllerd.recv(100)
+        message, (stored,), _, _ = socket.recv_fds(notifications, bufsize=100, maxfds=1)
+        os.close(stored)
+        assert (message, controllerd.recv(100)) == (b"FDSTORE=1", b"")
+
+
+def test_a_run_that_systemd_refuses_fails_immediately(run_dir: Path, tmp_path: Path):
+    controllerd, connection = socket.socketpair()
+
+    with controllerd, connection, start_starter(connection, tmp_path, "exit 1") as starter:
+        _, errors = starter.communicate(timeout=60)
+
+    assert starter.returncode == 1
+    assert "cannot start ha-controller-job-run@" in errors
+    assert not [path for path in run_dir.iterdir() if path.is_socket()]
