@@ -1,10 +1,11 @@
 # charmcraft also reads metadata.yaml, config.yaml and actions.yaml, as if their keys were in this file.
 type: charm
 title: HA Controller
-base: ubuntu@24.04
 platforms:
-  amd64:
-  arm64:
+  ubuntu@24.04:amd64:
+  ubuntu@24.04:arm64:
+  ubuntu@26.04:amd64:
+  ubuntu@26.04:arm64:
 
 parts:
   # The plugin copies src/ and lib/, with the templates and SQL files in them. `dispatch` runs src/charm.py with both

@@ -5,7 +5,7 @@ variable "app_name" {
 }
 
 variable "base" {
-  description = "Operating system base for the machines."
+  description = "Operating system base for the machines: `ubuntu@24.04` or `ubuntu@26.04`."
   type        = string
   default     = "ubuntu@24.04"
 }

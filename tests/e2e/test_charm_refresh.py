@@ -254,9 +254,10 @@ def test_documented_commands_refresh_roll_back_and_pause(client: Client, tmp_pat
     terminal = Terminal(client, tmp_path)
     # Packing needs charmcraft.
     pack_old, pack_new = (
-        f"cp {packed(version(tmp_path / name, f'# {name}'))} build/ha-controller_amd64.charm" for name in ("old", "new")
+        f"cp {packed(version(tmp_path / name, f'# {name}'))} build/ha-controller_ubuntu@24.04-amd64.charm"
+        for name in ("old", "new")
     )
-    terminal.type("mkdir build", pack_old, "juju deploy ./build/ha-controller_amd64.charm controller -n 3")
+    terminal.type("mkdir build", pack_old, "juju deploy ./build/ha-controller_ubuntu@24.04-amd64.charm controller -n 3")
     old = serves_other_than("")
 
     terminal.type(*(pack_new if line == "scripts/pack" else line for line in commands("refresh")))

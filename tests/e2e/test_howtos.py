@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 UNIT = "controller/0"
 CHARMS = ROOT / "tests" / "support" / "charms"
 # Packing needs charmcraft. localjuju also deploys the source tree.
-PACK = f"mkdir build && ln -s {ROOT} build/ha-controller_amd64.charm"
+PACK = f"mkdir build && ln -s {ROOT} build/ha-controller_ubuntu@24.04-amd64.charm"
 
 
 def wait_for_voters(client: Client, count: int) -> None:
