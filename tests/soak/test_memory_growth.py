@@ -1,6 +1,7 @@
 """With constant data, a controller's memory levels off, however many writes, connections and job runs it has served."""
 
 import asyncio
+import contextlib
 import os
 import re
 from pathlib import Path
@@ -9,6 +10,9 @@ import pytest
 
 from clusters import api_cluster, hactl
 from clusters.loopback import Cluster
+from controller.api.dial import PeerError
+from dbaccessor import errors
+from dbaccessor.state.identity import controller_of
 from samples import job_files
 
 WRITES = int(os.environ.get("HA_CONTROLLER_SOAK_WRITES", "1000000"))
@@ -30,46 +34,71 @@ def resident_mib(pid):
 
 
 async def execute(cluster, database, statements):
-    connection = await cluster.connector(0, 1, 2).to_leader(deadline=asyncio.get_running_loop().time() + 30)
-    async with connection:
-        await connection.open_database(database)
-        for sql in statements:
-            await connection.execute(sql, deadline_seconds=30)
+    """Run idempotent statements, again after an election. Return the controller that led."""
+    deadline = asyncio.get_running_loop().time() + 120
+    async with asyncio.timeout_at(deadline):
+        while True:
+            with contextlib.suppress(errors.NotReady, errors.NotLeader, errors.Indefinite):
+                async with await cluster.connector(0, 1, 2).to_leader(deadline=deadline) as connection:
+                    await connection.open_database(database)
+                    for sql in statements:
+                        await connection.execute(sql, deadline_seconds=30)
+                    return int(controller_of(connection.name))
+            await asyncio.sleep(0.2)
+
+
+async def visit(cluster, number, registration):
+    """Connect to a controller's API, which may be down during an election, and request its status."""
+    async with asyncio.timeout(120):
+        while True:
+            with contextlib.suppress(OSError, EOFError, PeerError):
+                async with await api_cluster.dial(cluster, number, registration.ca_cert):
+                    if await asyncio.to_thread(cluster.status, number):
+                        return
+            await asyncio.sleep(0.2)
 
 
 async def write(cluster, registration, count):
-    """Send `count` writes. Each new database connection comes with an API connection and a status request."""
+    """Send `count` writes, and return the controllers that led.
+
+    Each new database connection comes with an API connection and a status request.
+    """
+    leaders = set()
     batches = iter(range(count // WRITES_PER_CONNECTION))
 
     async def run_writer(database):
         for batch in batches:
-            rows = range(WRITES_PER_CONNECTION)
-            await execute(cluster, database, [f"REPLACE INTO t VALUES ({row}, randomblob(20))" for row in rows])
-            async with await api_cluster.dial(cluster, batch % 3, registration.ca_cert):
-                assert await asyncio.to_thread(cluster.status, batch % 3)
+            statements = [f"REPLACE INTO t VALUES ({row}, randomblob(20))" for row in range(WRITES_PER_CONNECTION)]
+            leaders.add(await execute(cluster, database, statements))
+            await visit(cluster, batch % 3, registration)
 
     await asyncio.gather(*map(run_writer, DATABASES))
+    return leaders
 
 
 @pytest.mark.timeout(600 + WRITES / 200)
 def test_controllers_memory_levels_off():
     with job_files.open_folder() as root, Cluster(root, block=68, tls=True) as cluster:
-        # An election would only end the test, so tolerate a busy machine.
+        # An election makes the comparison less exact, so tolerate a busy machine.
         cluster.settings = {"network-latency-ms": 300}
         api_cluster.form(cluster, 3)
         cluster.wait(lambda: all(cluster.status(n)["workers"]["ready"] for n in range(3)), "the workers are ready")
         hactl.ask(cluster.state_dir(0), "install-workers", str(job_files.wheel(root, "frequent", "1", JOB)))
         registration = api_cluster.opened(cluster, 0)
         for database in DATABASES:
-            asyncio.run(execute(cluster, database, ["CREATE TABLE t (id INTEGER PRIMARY KEY, body)"]))
+            asyncio.run(execute(cluster, database, ["CREATE TABLE IF NOT EXISTS t (id INTEGER PRIMARY KEY, body)"]))
 
         samples = []
+        leaders = set()
         for number in range(1, SAMPLES + 1):
-            asyncio.run(write(cluster, registration, WRITES // SAMPLES))
+            leaders |= asyncio.run(write(cluster, registration, WRITES // SAMPLES))
             samples.append([resident_mib(cluster.pid(n)) for n in range(3)])
             print(f"after {number * WRITES // SAMPLES:,} writes: {samples[-1]} MiB", flush=True)
         (job,) = cluster.request(0, "POST", "/jobs", 25, {"name": "frequent"})[1]["jobs"]
 
     assert job["last-success"]
-    for sizes in zip(*samples, strict=True):
-        assert max(sizes[-SAMPLES // 4 :]) <= max(sizes[: SAMPLES // 2]) + MAX_GROWTH_MIB, sizes
+    early_peaks = [max(sizes) for sizes in zip(*samples[: SAMPLES // 2], strict=True)]
+    for number, sizes in enumerate(zip(*samples, strict=True)):
+        # A leader needs more memory, so a follower that is elected may grow to its predecessor's size.
+        baseline = max(early_peaks[n] for n in leaders) if number in leaders else early_peaks[number]
+        assert max(sizes[-SAMPLES // 4 :]) <= baseline + MAX_GROWTH_MIB, (sizes, leaders)

@@ -26,6 +26,8 @@ from dbaccessor.state.identity import controller_of
 TRIALS = 3
 # A controller looks at its node four times a second.
 STEADY_SECONDS = 0.6
+# A request at a frozen leader must outlast an election and the new leader's write, even on a busy machine.
+PATIENT_SECONDS = 90
 
 
 @pytest.fixture
@@ -100,13 +102,20 @@ async def set_value(where: Database, value: int) -> None:
         await tx.execute("CREATE TABLE IF NOT EXISTS t (k INTEGER NOT NULL PRIMARY KEY, v INTEGER NOT NULL)")
         await tx.execute("INSERT INTO t (k, v) VALUES (1, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v", (value,))
 
-    await retry_transaction(where, write)
+    await retry_transaction(where, write, seconds=PATIENT_SECONDS / 2)
 
 
 async def eventually(fact: Callable[[], bool]) -> None:
     async with asyncio.timeout(20):
         while not await asyncio.to_thread(fact):
             await asyncio.sleep(0.02)
+
+
+async def known_leader(cluster: Cluster) -> int:
+    async with asyncio.timeout(PATIENT_SECONDS):
+        while (leader := await asyncio.to_thread(cluster.leader, 0)) is None:
+            await asyncio.sleep(0.02)
+    return leader
 
 
 async def read_past_a_thawing_leader(
@@ -135,9 +144,7 @@ async def read_past_a_thawing_leader(
         await set_value(asker, 10 * trial)
         for _ in range(3):
             await ask(asker)  # By the third, a read knows whom to ask beside it, and a term.
-        await eventually(lambda: cluster.leader(0) is not None)
-        old = await asyncio.to_thread(cluster.leader, 0)
-        assert old is not None
+        old = await known_leader(cluster)
         cluster.freeze(old)
         try:
             if late:
@@ -164,7 +171,7 @@ async def read_past_a_thawing_leader(
 
 def reading(consistency: Consistency) -> Callable[[Database], Awaitable[int]]:
     async def ask(where: Database) -> int:
-        found = await where.read("SELECT v FROM t", consistency=consistency, deadline_seconds=20)
+        found = await where.read("SELECT v FROM t", consistency=consistency, deadline_seconds=PATIENT_SECONDS)
         return int(found.rows[0][0])
 
     return ask
@@ -175,7 +182,7 @@ async def reading_in_a_transaction(where: Database) -> int:
         await tx.query("SELECT count(*) FROM t")
         return int((await tx.query("SELECT v FROM t")).rows[0][0])
 
-    return await where.run(poll, read_only=True, deadline_seconds=20)
+    return await where.run(poll, read_only=True, deadline_seconds=PATIENT_SECONDS)
 
 
 async def writing_nothing(where: Database) -> int:
@@ -186,7 +193,7 @@ async def writing_nothing(where: Database) -> int:
         await tx.execute("INSERT INTO t (k, v) VALUES (1, -1) ON CONFLICT (k) DO NOTHING")
         return int((await tx.query("SELECT v FROM t")).rows[0][0])
 
-    return await where.run(claim, deadline_seconds=20)
+    return await where.run(claim, deadline_seconds=PATIENT_SECONDS)
 
 
 async def updating_to_the_same(where: Database) -> int:
@@ -200,12 +207,12 @@ async def updating_to_the_same(where: Database) -> int:
         assert result.rows_affected == 1
         return seen
 
-    return await where.run(update, deadline_seconds=20)
+    return await where.run(update, deadline_seconds=PATIENT_SECONDS)
 
 
 async def sharing_an_empty_write(where: Database) -> int:
     with mock.patch.object(shared_write, "_RECENT_SECONDS", 60):  # Otherwise a confirmed query would go first.
-        result = await where.execute("UPDATE t SET v = v RETURNING v", deadline_seconds=20)
+        result = await where.execute("UPDATE t SET v = v RETURNING v", deadline_seconds=PATIENT_SECONDS)
     return int(result.returned.scalar())
 
 
@@ -255,6 +262,7 @@ def find_no_old_answer(cluster: Cluster, count: int, ask: Callable[[Database], A
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
 def test_five_members_serve_no_stale_read(cluster: Cluster):
     cluster.form(5)
 
