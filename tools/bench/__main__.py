@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import platform
+import shutil
 import signal
 import sys
 import tempfile
@@ -282,7 +283,8 @@ def main(
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     console = Console(highlight=False)
     load = f"{os.getloadavg()[0]:.1f}"
-    bench = Bench(lambda line: console.print(line), rounds=1 if quick else 3, seconds=2 if quick else 5)
+    say = _show_progress if is_comparison else console.print
+    bench = Bench(say, rounds=1 if quick else 3, seconds=2 if quick else 5)
     try:
         if only_growth:
             _measure_growth(bench)
@@ -302,6 +304,7 @@ def main(
         problem = ""
     except BenchError as error:
         problem = str(error)
+    _show_progress("")
     # After a failure, the values measured so far are still valid.
     document = bench.document(load)
     applicable = promises.GROWTH_PROMISES if only_growth else () if only_scale or is_comparison else promises.PROMISES
@@ -324,6 +327,13 @@ def main(
         console.print(f"bench: {problem}")
     if problem or not is_saved or (check and any(verdict.failed for verdict in verdicts)):
         raise typer.Exit(1)
+
+
+def _show_progress(line: str) -> None:
+    """Replace the progress line on a terminal. A comparison has hundreds of rounds, which its tables summarize."""
+    if sys.stderr.isatty():
+        width = shutil.get_terminal_size().columns - 1
+        print(f"\r\033[K{line[:width]}", end="", file=sys.stderr, flush=True)
 
 
 def _measure(bench: Bench, *, quick: bool) -> None:
