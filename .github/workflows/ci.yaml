@@ -14,7 +14,7 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  # What a newcomer runs first, as an ordinary user.
+  # What a newcomer runs first, as an ordinary user, on the distribution's Python.
   quick:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -34,10 +34,12 @@ jobs:
 
   test:
     runs-on: ubuntu-24.04
-    # All tests run on Debian 12, as root. They make network namespaces and mounts of their own.
+    # All tests run on Debian 13, as root. They make network namespaces and mounts of their own.
     container:
-      image: debian:12
+      image: debian:13
       options: --privileged --init # Some tests orphan a process, which process 1 must reap.
+      volumes:
+        - /usr/share/miniconda:/usr/share/miniconda
     timeout-minutes: 60
     permissions:
       contents: read
@@ -51,6 +53,12 @@ jobs:
       - run: git config --system safe.directory "$GITHUB_WORKSPACE"
       # The runner's kernel restricts the user namespaces that one test makes.
       - run: echo 0 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns
+      - name: Install the Python in .python-version for all users
+        run: |
+          version=$(cat .python-version)
+          /usr/share/miniconda/bin/conda create --yes --quiet --override-channels --channel conda-forge \
+            --prefix "/opt/python$version" "python=$version"
+          ln -s "/opt/python$version/bin/python$version" /usr/local/bin/
       - run: scripts/test
       - if: failure()
         uses: actions/upload-artifact@cf430e030ddbb5b0abf93d22962f4752f3646cd9 # v7.0.2
@@ -58,7 +66,7 @@ jobs:
           name: test-log
           path: build/test.log
 
-  # The charm runs on Ubuntu 24.04 and its Python 3.12.
+  # The oldest supported Python is that of Ubuntu 24.04.
   python312:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
@@ -77,8 +85,9 @@ jobs:
   pack:
     strategy:
       matrix:
-        runner: [ubuntu-24.04, ubuntu-24.04-arm]
-    runs-on: ${{ matrix.runner }}
+        base: ["24.04", "26.04"]
+        architecture: [amd64, arm64]
+    runs-on: ${{ matrix.architecture == 'arm64' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
     timeout-minutes: 60
     permissions:
       contents: read
@@ -90,10 +99,12 @@ jobs:
         with:
           channel: 5.21/stable
       - run: sudo snap install charmcraft --classic
-      - run: scripts/pack
+      - run: scripts/pack --base "$BASE"
+        env:
+          BASE: ubuntu@${{ matrix.base }}
       - uses: actions/upload-artifact@cf430e030ddbb5b0abf93d22962f4752f3646cd9 # v7.0.2
         with:
-          name: charm-${{ matrix.runner }}
+          name: charm-${{ matrix.base }}-${{ matrix.architecture }}
           path: build/*.charm
           if-no-files-found: error
 
@@ -133,7 +144,7 @@ jobs:
       - name: Download the charm
         env:
           GH_TOKEN: ${{ github.token }}
-        run: gh run download "$GITHUB_RUN_ID" --name charm-ubuntu-24.04 --dir build
+        run: gh run download "$GITHUB_RUN_ID" --name charm-24.04-amd64 --dir build
       - run: pipx install tox
       # The snap of Juju can read only files in the home directory.
       - run: CHARM_PATH=$(realpath build/*.charm) tox -e juju -- --basetemp "$HOME/pytest"
@@ -175,8 +186,12 @@ jobs:
       PYTHON: python3.12
       # The build fails if a library needs a newer glibc.
       AUDITWHEEL_PLAT: manylinux_2_28_${{ matrix.machine }}
+      CC: gcc
     steps:
-      - run: dnf install -y gcc git make python3.12
+      # The default GCC 8 has no C23. PyPA's manylinux_2_28 image uses the same toolset.
+      - run: |
+          dnf install -y gcc-toolset-14-gcc git make python3.12
+          echo /opt/rh/gcc-toolset-14/root/usr/bin >>"$GITHUB_PATH"
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
@@ -211,11 +226,11 @@ jobs:
         run: gh run download "$GITHUB_RUN_ID" --name "wheel-$MACHINE" --dir build
       - run: scripts/setup
       - run: sudo env HA_CONTROLLER_WHEEL="$(realpath build/*.whl)" .venv/bin/tox -e wheel
-      - name: Install Python 3.11 to 3.14 for all users
+      - name: Install Python 3.12 to 3.15 for all users
         run: |
           pipx install uv
           sudo env UV_PYTHON_INSTALL_DIR=/opt/pythons UV_PYTHON_BIN_DIR=/usr/local/bin \
-            "$(command -v uv)" python install 3.11 3.12 3.13 3.14 3.14t
+            "$(command -v uv)" python install 3.12 3.13 3.14 3.14t 3.15
       - run: sudo env HA_CONTROLLER_WHEEL="$(realpath build/*.whl)" .venv/bin/tox -e deploy -- -k test_pythons
 
   # The charms go first: a revision in edge can be replaced, but a version on PyPI cannot. Each registry has its own job,

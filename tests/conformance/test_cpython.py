@@ -12,7 +12,7 @@ from samples import debian_archive
 
 HERE = Path(__file__).parent
 DOWNLOADS = HERE.parents[1] / "build" / "conformance"
-# Debian 12's package for Python 3.11 lacks the tests of sqlite3.
+# Debian 13's package, because conda's Python has no test suite.
 PACKAGE = "libpython3.13-testsuite"
 FOLDER = "usr/lib/python3.13/test"
 

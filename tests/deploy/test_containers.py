@@ -92,21 +92,22 @@ def play(folder, start, probe, shop_environment, afterwards=None):
 
 
 def test_buildah_builds_the_dockerfile(folder, wheel, program):
-    """No registry is asked: this machine's /usr and a virtual environment stand in for the base image."""
+    """No registry is asked: this machine's /usr and a virtual environment with our Python replace the base image."""
     context = shutil.copytree(EXAMPLE, folder / "context")
     shutil.copy(wheel, context)
     packages = [wheel, "alembic", "fastapi", "sqlalchemy[asyncio]", "uvicorn"]
-    pip = [sys.executable, "-m", "pip", "--python=/usr/bin/python3"]
-    subprocess.run([*pip, "download", "-q", "-d", folder / "wheels", *packages], check=True)
+    subprocess.run([sys.executable, "-m", "pip", "download", "-q", "-d", folder / "wheels", *packages], check=True)
     (base := folder / "base").mkdir()
     for name in ("bin", "lib", "lib64"):
         (base / name).symlink_to(f"usr/{name}")
     (folder / "Base").write_text(
-        "FROM scratch\nCOPY base /\nRUN /usr/bin/python3 -m venv /venv\n"
+        f"FROM scratch\nCOPY base /\nRUN {os.path.realpath(sys.executable)} -m venv /venv\n"
         "ENV PATH=/venv/bin:/usr/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels\n"
     )
     tool = [program("buildah"), f"--root={folder}/images", f"--runroot={folder}/run", "--storage-driver=vfs"]
     machine = ["--isolation=chroot", "--volume=/usr:/usr:ro", f"--volume={folder}/wheels:/wheels:ro"]
+    if not sys.base_prefix.startswith("/usr"):
+        machine.append(f"--volume={sys.base_prefix}:{sys.base_prefix}:ro")
 
     with contextlib.closing(Namespaces()) as alone:
 

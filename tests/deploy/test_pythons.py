@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-VERSIONS = ("3.11", "3.12", "3.13", "3.14", "3.14t")
+VERSIONS = ("3.12", "3.13", "3.14", "3.14t", "3.15")
 MEMBERS = ["127.85.0.1", "127.85.0.2", "127.85.0.3"]
 NOBODY = {"user": 65534, "group": 65534, "extra_groups": [], "env": {}, "text": True}
 PROGRAM = f"""

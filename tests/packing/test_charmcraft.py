@@ -2,6 +2,7 @@
 
 import os
 import re
+import stat
 import subprocess
 import sys
 import zipfile
@@ -17,7 +18,9 @@ from system.typed_commands import Terminal, commands
 
 ROOT = Path(__file__).parents[2]
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
-PLAIN = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
+# scripts/charmcraft packs for our Python, so `dispatch` must find it first.
+PYTHON = Path(sys.executable).resolve()
+PLAIN = {"PATH": f"{PYTHON.parent}:/usr/sbin:/usr/bin:/sbin:/bin"}
 MEMBER = """
 import dbaccessor, pathlib
 with dbaccessor.connect("data", "127.86.0.1", autocommit=True, start_seconds=300) as db:
@@ -75,6 +78,11 @@ def pack_with(lines, target):
     """Type lines that leave a charm file in the current folder, and move that file to `target`."""
     script = [f"PATH=$PATH:{Path(sys.executable).parent}", *lines, f"mv *.charm {target}"]
     subprocess.run([ROOT / "scripts" / "charmcraft", "--", "bash", "-ec", "\n".join(script)], check=True)
+    # As in an assembled charm, link to our Python, which may not be a unit's `python3`.
+    link = zipfile.ZipInfo("venv/bin/python")
+    link.external_attr = (stat.S_IFLNK | 0o777) << 16
+    with zipfile.ZipFile(target, "a") as archive:
+        archive.writestr(link, str(PYTHON))
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib.metadata
-import importlib.util
 import re
 import tomllib
 from pathlib import Path
@@ -13,10 +12,9 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 import lock_export
-from plugins import capabilities
 
 ROOT = Path(__file__).parents[2]
-FILES = list(lock_export.FILES.values())
+FILES = [*lock_export.FILES.values(), "tests/packing/requirements.txt"]
 
 
 def lines(name: str) -> list[str]:
@@ -74,7 +72,7 @@ def test_a_package_that_is_locked_twice_is_exported_in_the_version_for_the_oldes
     assert lock_export.render(lock, "main").splitlines()[1:] == ["django==5.2"]
 
 
-@pytest.mark.parametrize("group", ["dev", "packing", "integration"])
+@pytest.mark.parametrize("group", ["dev", "integration"])
 def test_every_dependency_of_a_group_is_exported(group: str):
     groups = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["poetry"]["group"]
     frozen = pins("requirements.txt") | pins(lock_export.FILES[group])
@@ -96,22 +94,9 @@ def test_the_test_environments_add_to_the_runtime_and_change_nothing_in_it(name:
     assert pins("requirements.txt").keys() & pins(name).keys() == set()
 
 
-def test_the_quick_tests_need_no_charmcraft():
-    """charmcraft needs pygit2, whose wheels lag behind new Python versions, and which needs libgit2 to compile."""
-    assert {"charmcraft", "pygit2"} <= pins("tests/packing/requirements.txt").keys() - pins(
-        "tests/requirements.txt"
-    ).keys()
-
-
-@pytest.mark.parametrize("has_charmcraft", [False, True], ids=["quick", "full"])
-def test_the_frozen_files_name_every_package_that_their_packages_need(has_charmcraft: bool):
+def test_the_frozen_files_name_every_package_that_their_packages_need():
     """scripts/setup installs exactly these files, without resolving dependencies."""
     frozen = pins("requirements.txt") | pins("tests/requirements.txt")
-    if has_charmcraft:
-        if importlib.util.find_spec("charmcraft") is None:
-            capabilities.report_missing("charmcraft", "`scripts/setup` without --quick installs it")
-        frozen |= pins("tests/packing/requirements.txt")
-    frozen["pip"] = "99"  # Comes with Python. charmcraft needs a newer one to pack, which no test does.
 
     missing = {
         f"{name} needs {requirement}"

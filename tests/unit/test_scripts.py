@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from message_facts import has_facts
 from samples import job_files
 
 ROOT = Path(__file__).parents[2]
@@ -148,6 +149,42 @@ def test_wheel_says_in_one_line_what_to_install(tmp_path: Path):
 
     assert (done.returncode, done.stdout, done.stderr.count("\n")) == (1, "", 1)
     assert "install a C compiler, make; " in done.stderr
+
+
+def run_setup(checkout: Path, *words: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    """Run a copy of scripts/setup. It needs no engine, and fails when it starts to install packages."""
+    (checkout / "scripts").mkdir(exist_ok=True)
+    (checkout / "engine.py").touch()
+    for name in ("scripts/setup", ".python-version", "pyproject.toml"):
+        shutil.copy(ROOT / name, checkout / name)
+    # With these programs present, the script installs no system package.
+    (checkout / "bin").mkdir(exist_ok=True)
+    for name in ("ip", "nft", "unshare", "ps", "mount", "setpriv", "setsid", "cc", "make"):
+        (checkout / "bin" / name).touch(0o755)
+    environment = {"PATH": f"/usr/bin:/bin:{checkout}/bin", "TMPDIR": str(checkout), **variables}
+    command = [checkout / "scripts/setup", "--runtime", *words]
+    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60, check=False)
+
+
+def test_setup_rejects_a_named_python_that_is_unsuitable(tmp_path: Path):
+    done = run_setup(tmp_path, PYTHON="/bin/false")
+
+    assert (done.returncode, done.stderr.count("\n")) == (1, 1)
+    assert has_facts(done.stderr, "PYTHON=/bin/false", "3.12")
+
+
+def test_setup_replaces_a_venv_of_another_python_unless_it_only_checks(tmp_path: Path):
+    old_python = tmp_path / ".venv/bin/python"
+    old_python.parent.mkdir(parents=True)
+    old_python.write_text("#!/bin/sh\necho /opt/another/bin/python\n")
+    old_python.chmod(0o755)
+
+    checked = run_setup(tmp_path, "--check", PYTHON=sys.executable)
+    assert (checked.returncode, old_python.is_symlink()) == (1, False)
+    assert "missing: a .venv with" in checked.stderr
+
+    run_setup(tmp_path, PYTHON=sys.executable)
+    assert old_python.resolve() == Path(sys.executable).resolve()
 
 
 @pytest.mark.needs("root")

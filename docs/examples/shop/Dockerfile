@@ -1,5 +1,5 @@
 # In this directory, run: cp "$(../../../scripts/wheel)" . && docker build --tag shop .
-FROM python:3.13-slim
+FROM python:3.15-slim
 
 COPY dbaccessor-*.whl /tmp/
 RUN pip install --no-cache-dir /tmp/dbaccessor-*.whl alembic fastapi "sqlalchemy[asyncio]" uvicorn \

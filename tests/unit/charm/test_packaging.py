@@ -1,23 +1,19 @@
-"""Checks the charm's files against the rules of charmcraft, Juju and charmlint, without packing the charm.
-
-charmcraft is imported only where it is used, because that takes seconds and every test process imports this module.
-"""
+"""Checks the charm's files against the rules of charmcraft, Juju and charmlint, without packing the charm."""
 
 import ast
 import contextlib
 import importlib.metadata
 import importlib.util
 import io
+import json
 import re
-import shlex
 import shutil
 import stat
 import subprocess
-import warnings
 import zipfile
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from xml.etree import ElementTree
 
 import pytest
@@ -29,54 +25,39 @@ from addresses import management_space
 from dbaccessor import timing
 from plugins import capabilities
 
-if TYPE_CHECKING:
-    from charmcraft.models.project import PlatformCharm
-
 ROOT = Path(__file__).parents[3]
+CHARMCRAFT_DIR = ROOT / "build" / "charmcraft"
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
 
 
-def require_charmcraft() -> None:
-    if importlib.util.find_spec("charmcraft") is None:
+@pytest.fixture(scope="module")
+def probed(tmp_path_factory: pytest.TempPathFactory) -> SimpleNamespace:
+    """What charmcraft's own code makes of this checkout: `project`, `peers`, and the files in `prime_dir`."""
+    if not (CHARMCRAFT_DIR / ".ready").exists():
         capabilities.report_missing("charmcraft", "`scripts/setup` without --quick installs it")
+    work_dir = tmp_path_factory.mktemp("charmcraft")
+    probe = [CHARMCRAFT_DIR / "bin/python", "-I", ROOT / "tests/support/system/charmcraft_probe.py"]
+    output = subprocess.check_output([*probe, checkout(work_dir / "checkout"), work_dir])
+    return SimpleNamespace(**json.loads(output), prime_dir=work_dir / "prime")
 
 
 @pytest.fixture(scope="module")
-def project() -> "PlatformCharm":
-    """The project as charmcraft itself puts it together and checks it; unknown keys are refused."""
-    require_charmcraft()
-    from charmcraft import preprocess
-    from charmcraft.models.project import CharmcraftProject, PlatformCharm
-
-    described: dict[str, Any] = yaml.safe_load((ROOT / "charmcraft.yaml").read_text())
-    preprocess.add_default_parts(described)
-    preprocess.add_metadata(ROOT, described)
-    preprocess.add_config(ROOT, described)
-    preprocess.add_actions(ROOT, described)
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)  # Of the model itself, about a key that we do not have.
-        checked = CharmcraftProject.unmarshal(described)
-    assert isinstance(checked, PlatformCharm)
-    return checked
+def project(probed: SimpleNamespace) -> SimpleNamespace:
+    return SimpleNamespace(**probed.project)
 
 
-def test_charmcraft_accepts_the_project(project: "PlatformCharm"):
+def test_charmcraft_accepts_the_project(project: SimpleNamespace):
     assert (project.name, project.base) == ("ha-controller", "ubuntu@24.04")
     assert list(project.platforms) == ["amd64", "arm64"]
     assert project.title == "HA Controller"
 
 
-def test_charmcraft_metadata_model_accepts_the_metadata():
-    require_charmcraft()
-    from charmcraft.models.metadata import CharmMetadataLegacy
-
-    metadata = CharmMetadataLegacy.unmarshal(yaml.safe_load((ROOT / "metadata.yaml").read_text()))
-
-    assert metadata.peers.keys() == {"db-cluster"}
-    assert (metadata.peers["db-cluster"]["interface"], metadata.peers["db-cluster"]["optional"]) == ("db-cluster", True)
+def test_charmcraft_metadata_model_accepts_the_metadata(probed: SimpleNamespace):
+    assert probed.peers.keys() == {"db-cluster"}
+    assert (probed.peers["db-cluster"]["interface"], probed.peers["db-cluster"]["optional"]) == ("db-cluster", True)
 
 
-def test_charm_has_the_fields_that_charmhub_review_requires(project: "PlatformCharm"):
+def test_charm_has_the_fields_that_charmhub_review_requires(project: SimpleNamespace):
     """It wants the addresses of docs, issues and source too, which the publisher adds."""
     assert all((project.name, project.title, project.summary, project.description))
     for file in ("actions", "config"):
@@ -92,7 +73,7 @@ def test_charm_has_the_fields_that_charmhub_review_requires(project: "PlatformCh
     assert (ROOT / "poetry.lock").exists()
 
 
-def test_the_recipe_takes_wheels_and_every_requirement_is_exact(project: "PlatformCharm"):
+def test_the_recipe_takes_wheels_and_every_requirement_is_exact(project: SimpleNamespace):
     part = project.parts["ha-controller"]
 
     assert part["plugin"] == "python"
@@ -211,36 +192,13 @@ def checkout(root: Path) -> Path:
     return root
 
 
-def primed(project: "PlatformCharm", root: Path, folder: Path) -> dict[str, bytes]:
-    """What charmcraft's own functions make of the checkout, without the packages and libraries that it would build."""
-    from charmcraft import dispatch, utils
-    from craft_parts.executor.filesets import Fileset, migratable_filesets
-
-    prime = folder / "prime"
-    for name in ("ha-controller", "documents"):
-        part, source = project.parts[name], folder / name
-        source.mkdir(parents=True)
-        if part["plugin"] == "dump":
-            shutil.copytree(root, source, dirs_exist_ok=True)
-        else:
-            for command in utils.get_charm_copy_commands(root, source):
-                subprocess.run(shlex.split(command), check=True)
-        chosen = [migratable_filesets(Fileset(part.get(s, ["*"])), source, "default")[0] for s in ("stage", "prime")]
-        for file in chosen[0] & chosen[1]:
-            (prime / file).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(source / file, prime / file)
-    (prime / "dispatch").write_text(dispatch.DISPATCH_SCRIPT_TEMPLATE.format(entrypoint="src/charm.py"))
-    for name in ("metadata.yaml", "config.yaml", "actions.yaml"):
-        shutil.copy(root / name, prime)
-    return {str(p.relative_to(prime)): p.read_bytes() for p in prime.rglob("*") if p.is_file()}
-
-
-def test_assembled_charm_matches_the_charmcraft_recipe(packed: Path, project: "PlatformCharm", tmp_path: Path):
+def test_assembled_charm_matches_the_charmcraft_recipe(packed: Path, probed: SimpleNamespace):
     with zipfile.ZipFile(packed) as archive:
         files = {name: archive.read(name) for name in archive.namelist()}
     built_elsewhere = ("venv/", "usr/", "manifest.yaml", ENGINE)
 
-    expected = primed(project, checkout(tmp_path / "checkout"), tmp_path)
+    primed = filter(Path.is_file, probed.prime_dir.rglob("*"))
+    expected = {str(path.relative_to(probed.prime_dir)): path.read_bytes() for path in primed}
 
     assert {name: data for name, data in files.items() if not name.startswith(built_elsewhere)} == expected
     assert {"engine/licenses/libdqlite.txt", "engine/licenses/libuv.txt", "icon.svg"} <= expected.keys()

@@ -53,6 +53,9 @@ class Container(Host):
         await self._server.lxc("init", IMAGE, self.hostname)
         # A charm from a source tree runs with the packages of our own environment.
         shared = {"juju": (self.disk / "var/lib/juju", "/var/lib/juju"), "packages": (sys.prefix, sys.prefix)}
+        # These packages need our Python, which the image only has if it is the distribution's.
+        if sys.base_prefix not in ("/usr", "/usr/local", sys.prefix):
+            shared["python"] = (sys.base_prefix, sys.base_prefix)
         for name, (source, path) in shared.items():
             device_options = (f"source={source}", f"path={path}", f"readonly={str(name != 'juju').lower()}")
             await self._server.lxc("config", "device", "add", self.hostname, name, "disk", *device_options)

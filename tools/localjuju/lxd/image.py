@@ -1,5 +1,7 @@
 """Builds the container image: the machine's Debian or Ubuntu release with systemd and Python, but no charm.
 
+On Debian 12, whose Python is too old for the charm, the image is Debian 13.
+
 A build takes about a minute. The result is kept in the user's cache, keyed by the recipe.
 """
 
@@ -53,6 +55,8 @@ def ensure() -> Path:
             f"missing {', '.join(missing)} on this machine: apt-get install --no-install-recommends {packages}"
         )
     release = platform.freedesktop_os_release()["VERSION_CODENAME"]
+    if release == "bookworm":
+        release = "trixie"
     recipe = hashlib.sha256(f"{release} {_PACKAGES} {_CUSTOMIZE}".encode()).hexdigest()[:12]
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "localjuju"
     folder = cache / f"{release}-{recipe}"
