@@ -9,7 +9,7 @@ from plugins import capabilities
 
 # If the peer has reset a connection, these Pythons' `wrap_socket` raises and leaves it to the garbage collector
 # (gh-113280). Such a socket has no `raddr`.
-_LEAKS_RESET_SOCKETS = sys.version_info < (3, 11, 8) or (3, 12) <= sys.version_info < (3, 12, 2)
+_LEAKS_RESET_SOCKETS = sys.version_info < (3, 12, 2)
 _RESET_SOCKET_FILTER = r"ignore:unclosed <ssl.SSLSocket (?!.*raddr):ResourceWarning"
 
 

@@ -31,8 +31,8 @@ def django_tests(version):
         download = ["download", "--no-deps", "--no-binary", ":all:", "--no-build-isolation", "--dest", DOWNLOADS]
         subprocess.run([*PIP, *download, f"django=={version}"], check=True)
         with tarfile.open(DOWNLOADS / f"{name}.tar.gz") as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none.
-            archive.extractall(DOWNLOADS, [member for member in archive if member.name.startswith(f"{name}/tests/")])
+            tests = [member for member in archive if member.name.startswith(f"{name}/tests/")]
+            archive.extractall(DOWNLOADS, tests, filter="data")
     return DOWNLOADS / name / "tests"
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import itertools
 import json
 import logging
 import subprocess
@@ -89,8 +90,8 @@ def _enrol(cluster: Controllers, folder: Path, count: int, models: Sequence[str]
     machines: list[dict[str, object]] = []
     for position, model in enumerate(models):
         uuids = [str(uuid.uuid4()) for _ in range(position, count, len(models))]
-        for start in range(0, len(uuids), _MACHINES_PER_REQUEST):
-            request = {"uuids": uuids[start : start + _MACHINES_PER_REQUEST], "manual": True, "model": model}
+        for batch in itertools.batched(uuids, _MACHINES_PER_REQUEST):
+            request = {"uuids": batch, "manual": True, "model": model}
             added = cluster.request(0, "POST", "/machines/add", request)
             machines += [{"model": model, "number": machine["number"]} for machine in added["machines"]]
 

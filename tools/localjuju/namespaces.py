@@ -1,7 +1,6 @@
 """Wraps the system calls for isolation: namespaces, mounts, and children that die with their parent.
 
 Namespaces are held by processes only and never named, so nothing is left of them once those processes are gone.
-Python 3.11 has neither os.unshare nor os.setns, hence ctypes.
 """
 
 from __future__ import annotations
@@ -13,13 +12,7 @@ import signal
 from pathlib import Path
 from typing import NoReturn
 
-NEW_MOUNTS = 0x00020000
-NEW_CONTROL_GROUPS = 0x02000000
-NEW_HOSTNAME = 0x04000000
-NEW_IPC = 0x08000000
-NEW_USERS = 0x10000000
-NEW_PIDS = 0x20000000
-NEW_NETWORK = 0x40000000
+CLONE_NEWCGROUP = 0x02000000  # conda's Python lacks it in `os`.
 
 READ_ONLY = 0x1
 NO_SUID = 0x2
@@ -41,11 +34,6 @@ def _check(result: int, what: str) -> None:
         raise OSError(code, f"{what}: {os.strerror(code)}")
 
 
-def unshare(flags: int) -> None:
-    """Move this process into new namespaces. A new pid namespace applies only to its future children."""
-    _check(_libc.unshare(flags), "unshare")
-
-
 def pidfd_open(pid: int) -> int:
     """Equivalent to `os.pidfd_open`, which conda's Python lacks."""
     descriptor: int = _libc.syscall(*map(ctypes.c_long, (_SYS_PIDFD_OPEN, pid, 0)))
@@ -56,7 +44,7 @@ def pidfd_open(pid: int) -> int:
 def become(uid: int) -> None:
     """Enter a new user namespace with `uid` as this process's user and group id. No other id is mapped."""
     maps = {"setgroups": "deny", "uid_map": f"{uid} {os.geteuid()} 1", "gid_map": f"{uid} {os.getegid()} 1"}
-    unshare(NEW_USERS)
+    os.unshare(os.CLONE_NEWUSER)
     for name, text in maps.items():
         Path("/proc/self", name).write_text(text)
 
@@ -125,7 +113,7 @@ def enter(pid: int) -> None:
     """Join a process's namespaces. The pid namespace applies only to children that are forked afterwards."""
     kinds = [os.open(f"/proc/{pid}/ns/{kind}", os.O_RDONLY) for kind in ("ipc", "uts", "net", "pid", "mnt")]
     for kind in kinds:
-        _check(_libc.setns(kind, 0), "setns")
+        os.setns(kind)
         os.close(kind)
 
 
@@ -135,7 +123,7 @@ def fork_pid1() -> tuple[int, bool]:
     Returns (pid, is_child). The child dies with the caller, and everything in its pid namespace dies with it; no mount
     it makes is seen outside. The caller must have one thread only, and may fork nothing else afterwards.
     """
-    unshare(NEW_PIDS)
+    os.unshare(os.CLONE_NEWPID)
     reader, writer = os.pipe()
     pid = os.fork()
     if pid:
@@ -149,7 +137,7 @@ def fork_pid1() -> tuple[int, bool]:
     if os.read(reader, 1) != b"!":
         os._exit(1)
     os.close(reader)
-    unshare(NEW_MOUNTS | NEW_NETWORK | NEW_HOSTNAME | NEW_IPC)
+    os.unshare(os.CLONE_NEWNS | os.CLONE_NEWNET | os.CLONE_NEWUTS | os.CLONE_NEWIPC)
     mount(None, "/", flags=PRIVATE | RECURSIVE)
     return os.getpid(), True
 

@@ -17,7 +17,7 @@ import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from dbaccessor import errors
 from dbaccessor.dqlite import engine_guards, node, quorum
@@ -32,11 +32,10 @@ LATENCY_MS = 10
 # Ten times what any operation here needs on an idle machine. Only a failing test waits this long.
 DEADLINE_SECONDS = 30.0
 
-_T = TypeVar("_T")
 _NUMBERS = itertools.count(1)
 
 
-async def until(ask: Callable[[], Awaitable[_T]], what: str, seconds: float = DEADLINE_SECONDS) -> _T:
+async def until[T](ask: Callable[[], Awaitable[T]], what: str, seconds: float = DEADLINE_SECONDS) -> T:
     """Return the first truthy result of `ask`, ignoring errors. Raises AssertionError at the deadline."""
     deadline = time.monotonic() + seconds
     last: object = None

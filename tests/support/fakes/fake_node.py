@@ -171,7 +171,7 @@ class FakeNode:
             far.close()
         for writer in self._writers:
             # close() could hang on unsent data that nobody will read. A transport that was closed with pending data,
-            # and has since flushed it, no longer has a loop, which makes abort() raise on Python 3.11.
+            # and has since flushed it, no longer has a loop, which makes abort() raise on Python 3.12.
             with contextlib.suppress(AttributeError):
                 writer.transport.abort()
 

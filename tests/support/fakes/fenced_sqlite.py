@@ -9,13 +9,12 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from dbaccessor import errors
 from dbaccessor.client.aio.schema import parse
 from dbaccessor.dqlite.protocol.results import Result, Rows
 
-_T = TypeVar("_T")
 SCHEMA = Path(__file__).parents[3] / "lib" / "controller" / "schema" / "model"
 
 
@@ -63,9 +62,9 @@ class FencedStore:
         self.troubles: list[errors.DbAccessorError] = []
         self.troubles_after: list[errors.DbAccessorError] = []
 
-    async def run(
-        self, fn: Callable[[Any], Awaitable[_T]], *, read_only: bool = False, deadline_seconds: float = 10
-    ) -> _T:
+    async def run[T](
+        self, fn: Callable[[Any], Awaitable[T]], *, read_only: bool = False, deadline_seconds: float = 10
+    ) -> T:
         if self._step is not None:
             await self._step("before read" if read_only else "before write")
         if self.troubles:

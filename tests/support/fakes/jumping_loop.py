@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import selectors
 from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-_T = TypeVar("_T")
+from typing import Any
 
 
 class _Selector(selectors.SelectSelector):
@@ -37,7 +35,7 @@ class JumpingLoop(asyncio.SelectorEventLoop):
         return self.now
 
 
-def run(main: Coroutine[Any, Any, _T]) -> _T:
+def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Like asyncio.run, but on a JumpingLoop."""
     with asyncio.Runner(loop_factory=JumpingLoop) as runner:
         return runner.run(main)

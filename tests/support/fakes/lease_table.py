@@ -9,13 +9,10 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 from collections.abc import Callable, Collection, Iterator
-from typing import TypeVar
 
 from controller.leases.lease import Key
 from controller.leases.store import Changes, Heartbeat, Row, request
 from dbaccessor import errors
-
-_T = TypeVar("_T")
 
 # The fate of the next change: None applies it normally, and an error is raised before or after applying it.
 Trouble = tuple[str, errors.DbAccessorError] | None
@@ -102,7 +99,7 @@ class MemoryStore:
     async def free_all(self, incarnation: str, since: int, but: Collection[Key], *, deadline_seconds: float) -> int:
         return await self._change(lambda: self.table.free_all(incarnation, since, but), deadline_seconds)
 
-    async def _change(self, what: Callable[[], _T], deadline_seconds: float) -> _T:
+    async def _change[T](self, what: Callable[[], T], deadline_seconds: float) -> T:
         self.asked += 1
         await self._travel(deadline_seconds)
         trouble = next(self.troubles, None)

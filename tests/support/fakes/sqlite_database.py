@@ -6,12 +6,9 @@ import contextlib
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 from dbaccessor import errors, schema
 from dbaccessor.dqlite.protocol.results import Result, Rows
-
-_T = TypeVar("_T")
 
 _LIB = Path(__file__).parents[3] / "lib"
 # The schema patches of the controller database, and of a model's database.
@@ -34,9 +31,9 @@ class SqliteDatabase:
         self.writes = 0
         self.trouble: Exception | None = None
 
-    async def run(
-        self, fn: Callable[[SqliteDatabase], Awaitable[_T]], *, read_only: bool = False, deadline_seconds: float = 10
-    ) -> _T:
+    async def run[T](
+        self, fn: Callable[[SqliteDatabase], Awaitable[T]], *, read_only: bool = False, deadline_seconds: float = 10
+    ) -> T:
         if self.trouble is not None:
             trouble, self.trouble = self.trouble, None
             raise trouble

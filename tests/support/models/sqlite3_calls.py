@@ -1,10 +1,7 @@
 """Hypothesis strategies for the calls that a sqlite3 program makes, on the schema of `sqlite3_twins`."""
 
-import sys
-
 from hypothesis import strategies as st
 
-HAS_AUTOCOMMIT = sys.version_info >= (3, 12)
 _LEVELS = ("", None, "DEFERRED", "IMMEDIATE", "exclusive")
 
 
@@ -101,7 +98,7 @@ def _executed(statements):
 
 OPTIONS = st.fixed_dictionaries(
     {"isolation_level": st.sampled_from(_LEVELS)},
-    optional={"autocommit": st.booleans()} if HAS_AUTOCOMMIT else {},
+    optional={"autocommit": st.booleans()},
 )
 QUERY = _executed(_QUERIES)
 WRITE = _executed(_WRITES)
@@ -140,5 +137,5 @@ SETTING = _texts(
     "setattr(cursor, 'arraysize', 2)",
     "(cursor := db.cursor())",
     "[cursor.close(), (closed := cursor), (cursor := db.cursor()), closed.fetchone()]",
-    *(["[setattr(db, 'autocommit', {mode}), db.autocommit]"] if HAS_AUTOCOMMIT else []),
+    "[setattr(db, 'autocommit', {mode}), db.autocommit]",
 )

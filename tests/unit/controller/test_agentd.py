@@ -85,8 +85,7 @@ def test_files_of_a_new_machine_suffice_to_run_agentd(tmp_path: Path):
     assert service.environment["PYTHONPATH"] == archive.folder
     assert len(archive.content) < 1 << 20
     with tarfile.open(fileobj=io.BytesIO(archive.content)) as packed:
-        packed.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none.
-        packed.extractall(tmp_path / "lib")
+        packed.extractall(tmp_path / "lib", filter="data")
     (tmp_path / "machine.json").write_text(files["/var/lib/ha-agent/machine.json"])
     process = agentd(tmp_path, tmp_path / "lib")
     until_there(tmp_path / "agentd.json")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import fcntl
 import os
 import socket
@@ -27,12 +26,10 @@ _TUN: Final = Path("/dev/net/tun")
 _PINGS: Final = 51
 _PING_SECONDS: Final = 30
 
-# From <sched.h> and <linux/if_tun.h>. Python 3.11 has neither os.unshare nor os.setns.
-_CLONE_NEWNET: Final = 0x40000000
+# From <linux/if_tun.h>.
 _TUNSETIFF: Final = 0x400454CA
 _IFF_TUN: Final = 0x0001
 _IFF_NO_PI: Final = 0x1000
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 @dataclass(frozen=True)
@@ -49,7 +46,7 @@ class Machine:
             yield
             return
         with _restoring_namespace():
-            _check(_libc.setns(self.namespace, _CLONE_NEWNET))
+            os.setns(self.namespace, os.CLONE_NEWNET)
             yield
 
 
@@ -108,7 +105,7 @@ def _new_namespace() -> Iterator[int]:
     """Yield the descriptor of a loopback-only namespace. It is unnamed, so it disappears with its last user."""
     with contextlib.ExitStack() as stack:
         with _restoring_namespace():
-            _check(_libc.unshare(_CLONE_NEWNET))
+            os.unshare(os.CLONE_NEWNET)
             namespace = stack.enter_context(_OWN_NAMESPACE.open("rb"))
             _ip("link set lo up")
         yield namespace.fileno()
@@ -132,11 +129,11 @@ def _tun_device(machine: Machine) -> Iterator[int]:
 def _restoring_namespace() -> Iterator[None]:
     """Return this thread to its current namespace after the block."""
     with _OWN_NAMESPACE.open("rb") as original:
-        _check(_libc.setns(original.fileno(), _CLONE_NEWNET))  # Check first that the thread is allowed to return.
+        os.setns(original, os.CLONE_NEWNET)  # Check first that the thread is allowed to return.
         try:
             yield
         finally:
-            _check(_libc.setns(original.fileno(), _CLONE_NEWNET))
+            os.setns(original, os.CLONE_NEWNET)
 
 
 def _bound_socket(machine: Machine) -> socket.socket:
@@ -151,8 +148,3 @@ def _ip(command: str) -> None:
     result = subprocess.run(["ip", *command.split()], capture_output=True, text=True, timeout=60, check=False)
     if result.returncode:
         raise BenchError(f"ip {command} failed: {result.stderr.strip()}")
-
-
-def _check(result: int) -> None:
-    if result != 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

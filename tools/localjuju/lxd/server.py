@@ -83,7 +83,7 @@ def main(home: homes.Home) -> None:
     group = home.control_group
     group.mkdir(exist_ok=True)
     (group / "cgroup.procs").write_text(str(os.getpid()))
-    namespaces.unshare(namespaces.NEW_MOUNTS | namespaces.NEW_CONTROL_GROUPS)
+    os.unshare(os.CLONE_NEWNS | namespaces.CLONE_NEWCGROUP)
     namespaces.mount(None, "/", flags=namespaces.PRIVATE | namespaces.RECURSIVE)
     namespaces.mount("run", "/run", "tmpfs", data="mode=755")
     for folder in ("/run/lock", "/run/netns"):

@@ -123,20 +123,13 @@ def write_files(disk: Path, spec: Mapping[str, Any]) -> None:
 
 
 def _unpack(tar: tarfile.TarFile, folder: Path) -> None:
-    """Write the archive's plain files below the directory. Raises BadSpec for any other kind of entry.
-
-    This avoids `extractall(filter="data")`, which Debian 12's Python does not support.
-    """
+    """Write the archive's plain files below the directory. Raises BadSpec for any other kind of entry."""
     for member in tar:
+        # The `data` filter alone would accept links, and make an absolute path relative.
         posix_path = PurePosixPath(member.name)
         if posix_path.is_absolute() or ".." in posix_path.parts or not (member.isreg() or member.isdir()):
             raise BadSpec(f"an archive contains {member.name}: only regular files inside its directory can be unpacked")
-        path = folder / posix_path
-        (path if member.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
-        content = tar.extractfile(member)  # None for a directory.
-        if content is not None:
-            path.write_bytes(content.read())
-            path.chmod(member.mode & 0o777)
+    tar.extractall(folder, filter="data")
 
 
 def _entries(spec: Mapping[str, Any], key: str) -> list[dict[str, Any]]:

@@ -112,7 +112,6 @@ def test_an_older_tls_is_refused_and_counted(tmp_path: Path):
         context = served.context
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.maximum_version = ssl.TLSVersion.TLSv1_2
-        # Python 3.11 closes without OpenSSL's alert, later versions send it.
         with pytest.raises(OSError):
             await asyncio.open_connection("127.0.0.1", served.port, ssl=context, server_hostname="x")
         await until(lambda: served.server.report()["refused"].get("no-tls") == 1, "it was counted")

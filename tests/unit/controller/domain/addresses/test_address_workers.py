@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -23,7 +22,6 @@ PATCHES = (
     LIB / "controller/schema/controller/0001-models.sql",
     LIB / "controller/schema/controller/0002-api-addresses.sql",
 )
-_T = TypeVar("_T")
 
 
 class Controllers:
@@ -51,7 +49,7 @@ class Controllers:
             (tables.MANAGEMENT_SPACE, space, space),
         )
 
-    def do(self, step: Callable[[SqliteDatabase], Awaitable[_T]]) -> _T:
+    def do[T](self, step: Callable[[SqliteDatabase], Awaitable[T]]) -> T:
         return jumping_loop.run(self.database.run(step))
 
     def report(self, number: str, *addresses: str, port: int = 17070) -> bool:

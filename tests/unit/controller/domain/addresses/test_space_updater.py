@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -21,7 +20,6 @@ from fakes.sqlite_database import SqliteDatabase
 LIB = Path(__file__).parents[5] / "lib"
 PATCHES = [LIB / "dbaccessor/schema/0001-controller.sql", *sorted((LIB / "controller/schema/controller").glob("*.sql"))]
 MGMT = ManagementSpace("mgmt", ("10.1.0.0/24", "fd00:1::/64"))
-_T = TypeVar("_T")
 
 
 class Rows:
@@ -48,7 +46,7 @@ class Rows:
     def poll(self) -> bool:
         return jumping_loop.run(self.keeper.poll())
 
-    def do(self, step: Callable[[SqliteDatabase], Awaitable[_T]]) -> _T:
+    def do[T](self, step: Callable[[SqliteDatabase], Awaitable[T]]) -> T:
         return jumping_loop.run(self.database.run(step))
 
     def shown(self) -> tuple[str, dict[str, list[str]]]:
