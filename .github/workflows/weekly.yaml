@@ -34,34 +34,36 @@ jobs:
       matrix:
         environment: ${{ fromJSON(needs.list.outputs.environments) }}
     runs-on: ubuntu-24.04
-    # As in ci.yaml, the tests run on Debian 12, as root. The runner's conda supplies what Debian 12 lacks.
+    # As in ci.yaml, the tests run on Debian 13, as root. The runner's conda supplies what Debian lacks.
     container:
-      image: debian:12
+      image: debian:13
       # In a cgroup namespace of its own, `soak` could not limit its members' memory.
       options: --privileged --init --cgroupns=host
       volumes:
         - /usr/share/miniconda:/usr/share/miniconda
-    timeout-minutes: 300
+    timeout-minutes: 180
     permissions:
       contents: read
     env:
       ENVIRONMENT: ${{ matrix.environment }}
+      HA_CONTROLLER_SOAK_SECONDS: 600
+      HA_CONTROLLER_MEMORY_SECONDS: 1200
       CREATE: /usr/share/miniconda/bin/conda create --yes --quiet --override-channels --channel conda-forge
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git mmdebstrap python3-apt systemd tcl
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git mmdebstrap python3-apt python3-venv systemd tcl
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
           fetch-depth: 0 # Some tests take released versions from the history.
       - run: git config --system safe.directory "$GITHUB_WORKSPACE"
       - run: echo 0 >/proc/sys/kernel/apparmor_restrict_unprivileged_userns
-      - run: scripts/setup
-      - name: Install the newer Pythons for all users
+      - name: Install the other Pythons for all users
         run: |
-          for version in 3.12 3.13 3.14 3.15; do
+          for version in 3.12 3.14 3.15; do
             $CREATE --prefix "/opt/python$version" "python=$version"
             ln -s "/opt/python$version/bin/python$version" /usr/local/bin/
           done
+      - run: scripts/setup
       - name: Install the programs that read the example's files for containers
         if: matrix.environment == 'deploy'
         run: |

@@ -23,8 +23,7 @@ KILLS = [("program", "member"), ("member", "program"), ("member",), ("program",)
 
 
 @pytest.fixture
-def venv(tmp_path):
-    wheel = subprocess.check_output([ROOT / "scripts" / "wheel"], text=True).splitlines()[-1]
+def venv(wheel, tmp_path):
     subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
     # uvicorn runs on uvloop if that is installed, as it is with uvicorn[standard].
     packages = [wheel, "fastapi", "uvicorn", "uvloop", "sqlalchemy[asyncio]", "alembic"]

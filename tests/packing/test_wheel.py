@@ -18,15 +18,14 @@ from plugins import member_processes
 
 ROOT = Path(__file__).parents[2]
 NETWORK = f"127.87.{os.getpid() % 250}."
+# A wheel that is built here has the engine that `tox -e functional` tests. One from elsewhere has another compiler's.
+ON_A_GIVEN_WHEEL = tuple(
+    f"tests/functional/dbaccessor/{path}" for path in ("cli", "client", "dbapi", "frameworks", "standalone")
+)
 # Whatever depends on the version or the options of SQLite.
 ON_THE_WHEEL = tuple(
     f"tests/functional/dbaccessor/{path}"
     for path in (
-        "cli",
-        "client",
-        "dbapi",
-        "frameworks",
-        "standalone",
         "backup/test_log_content.py",
         "dqlite/test_no_statement_kills.py",
         "dqlite/test_snapshot_check.py",
@@ -158,7 +157,7 @@ def test_the_wheel_runs_both_readmes_and_has_debians_sqlite_features(wheel, tmp_
 
 
 def test_a_schema_that_python_s_sqlite_cannot_parse_is_backed_up_and_restored(wheel, tmp_path):
-    """Debian 12's Python has SQLite 3.40, which is too old for this table and this view."""
+    """Ubuntu 24.04's Python has SQLite 3.45, which is too old for this table."""
     python = installed(tmp_path, wheel)
 
     for directory in ("old", "new"):
@@ -257,7 +256,9 @@ def test_the_functional_tests_pass_on_the_wheel(wheel, checkout):
     # Also for a program that finds the package elsewhere.
     library = {"HA_CONTROLLER_LIBDQLITE": str(checkout / "lib/dbaccessor/dqlite/libdqlite.so.0")}
 
-    command = [sys.executable, "-m", "pytest", "-q", "-m", "not long", "--timeout=300", *ON_THE_WHEEL]
+    command = [sys.executable, "-m", "pytest", "-q", "-m", "not long", "-n", "4", "--timeout=300", *ON_THE_WHEEL]
+    if os.environ.get("HA_CONTROLLER_WHEEL"):
+        command += ON_A_GIVEN_WHEEL
     if platform.machine() != "x86_64":
         command += [f"--deselect={prefix}" for prefix in WITH_A_REPLICA]
     subprocess.run(command, cwd=checkout, env=outside() | library, check=True)
