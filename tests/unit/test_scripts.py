@@ -74,32 +74,61 @@ def test_demo_and_setup_reject_unknown_arguments():
         assert done.returncode == 2
 
 
-def pack_on_ubuntu(tmp_path: Path, charmcraft: str) -> subprocess.CompletedProcess[str]:
+def pack_on_ubuntu(
+    tmp_path: Path, charmcraft: str, *arguments: str, release: str = "24.04"
+) -> subprocess.CompletedProcess[str]:
     """Run a copy of scripts/pack with this shell text as charmcraft. `tox -e charmcraft` runs the real one."""
     for folder in ("scripts", "build", "bin"):
         (tmp_path / folder).mkdir()
     shutil.copy(ROOT / "scripts" / "pack", tmp_path / "scripts")
-    for old in ("ha-controller_amd64.charm", "build/ha-controller_amd64.charm"):
+    for old in ("ha-controller_ubuntu@24.04-amd64.charm", "build/ha-controller_ubuntu@24.04-amd64.charm"):
         (tmp_path / old).write_text("old")
-    (tmp_path / "os-release").write_text("ID=ubuntu\n")
+    (tmp_path / "os-release").write_text(f"ID=ubuntu\nVERSION_ID={release}\n")
     for name, text in {
         "dpkg": "echo amd64",
         "charmcraft": f'echo $1 >>calls; [ "$1" = pack ] || exit 0; {charmcraft}',
     }.items():
         (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
         (tmp_path / "bin" / name).chmod(0o755)
-    inside = 'mount --bind os-release /etc/os-release && PATH="$PWD/bin:$PATH" scripts/pack'
-    command = ["unshare", "--mount", "sh", "-c", inside]
+    inside = 'mount --bind os-release /etc/os-release && PATH="$PWD/bin:$PATH" scripts/pack "$@"'
+    command = ["unshare", "--mount", "sh", "-c", inside, "sh", *arguments]
     return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
 
 
 @pytest.mark.needs("namespaces")
 def test_pack_prints_the_file_that_charmcraft_has_just_made(tmp_path: Path):
-    done = pack_on_ubuntu(tmp_path, "echo new >ha-controller_amd64.charm")
+    done = pack_on_ubuntu(tmp_path, "echo new >ha-controller_ubuntu@24.04-amd64.charm")
 
-    assert (done.returncode, done.stdout) == (0, f"{tmp_path}/build/ha-controller_amd64.charm\n")
+    assert (done.returncode, done.stdout) == (0, f"{tmp_path}/build/ha-controller_ubuntu@24.04-amd64.charm\n")
     assert Path(done.stdout.strip()).read_text() == "new\n"
     assert (tmp_path / "calls").read_text().split()[-2:] == ["clean", "pack"]  # A used container keeps deleted files.
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize(
+    ("release", "arguments", "base"),
+    [
+        ("26.04", (), "ubuntu@26.04"),
+        ("22.04", (), "ubuntu@24.04"),
+        ("24.04", ("--base", "ubuntu@26.04"), "ubuntu@26.04"),
+        ("26.04", ("--base=ubuntu@24.04",), "ubuntu@24.04"),
+    ],
+)
+def test_pack_builds_for_the_hosts_base_by_default(tmp_path: Path, release: str, arguments: tuple[str, ...], base: str):
+    done = pack_on_ubuntu(tmp_path, "echo $3 >ha-controller_${3%:*}-amd64.charm", *arguments, release=release)
+
+    assert done.stdout == f"{tmp_path}/build/ha-controller_{base}-amd64.charm\n"
+    assert Path(done.stdout.strip()).read_text() == f"{base}:amd64\n"
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("arguments", [("--base", "ubuntu@22.04"), ("--base", "ubuntu@26.04", "--assemble")])
+def test_pack_refuses_a_base_that_it_cannot_build_for(tmp_path: Path, arguments: tuple[str, ...]):
+    done = pack_on_ubuntu(tmp_path, "true", *arguments)
+
+    assert done.returncode != 0
+    assert done.stdout == ""
+    assert arguments[1] in done.stderr
 
 
 @pytest.mark.needs("namespaces")

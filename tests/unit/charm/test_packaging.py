@@ -47,8 +47,8 @@ def project(probed: SimpleNamespace) -> SimpleNamespace:
 
 
 def test_charmcraft_accepts_the_project(project: SimpleNamespace):
-    assert (project.name, project.base) == ("ha-controller", "ubuntu@24.04")
-    assert list(project.platforms) == ["amd64", "arm64"]
+    assert (project.name, project.base) == ("ha-controller", None)
+    assert list(project.platforms) == [f"ubuntu@{r}:{a}" for r in ("24.04", "26.04") for a in ("amd64", "arm64")]
     assert project.title == "HA Controller"
 
 
