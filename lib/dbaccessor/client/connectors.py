@@ -52,7 +52,7 @@ _LINGER_SECONDS = 2.0
 
 
 class UnsupportedLeader(errors.Refused):
-    """The leader runs an old release or an unpatched libdqlite, so waiting does not help."""
+    """The leader runs a release that is too old, so waiting does not help."""
 
 
 class MemberRemoved(errors.Refused):

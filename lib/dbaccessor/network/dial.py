@@ -56,7 +56,7 @@ class Barred(DialError):
 
 
 class Unsupported(DialError):
-    """The other controller runs an old release or an unpatched libdqlite, so its node must not be used."""
+    """The other controller runs a release that is too old, so its node must not be used."""
 
 
 class RefusedByPeer(DialError):
@@ -156,7 +156,6 @@ class Dialer:
     hides_epoch: bool = False
     program: Program | None = None  # As in a Hello.
     _seen: dict[str, float] = field(default_factory=dict)
-    _unsupported: dict[tuple[str, str], str] = field(default_factory=dict)  # By controller id and process.
 
     @property
     def connect_seconds(self) -> float:
@@ -194,10 +193,6 @@ class Dialer:
     def seen_seconds_ago(self, controller_id: str) -> float:
         """Return how long ago this controller was last reached, infinity if it never was."""
         return time.monotonic() - self._seen.get(controller_id, float("-inf"))
-
-    def version_problem(self, hello: Hello) -> str | None:
-        """Return why the caller's node must not be served, according to an earlier response of the same process."""
-        return self._unsupported.get((hello.controller_id, hello.process))
 
     async def ask(self, address: str, entry: int = 0) -> Answer:
         """Return what the controller at `address` reports about itself. Raises DialError within `ask_seconds`."""
@@ -323,14 +318,12 @@ class Dialer:
             raise handshake.WrongPeer(f"{claim}, but presented the certificate of {peer}")
         self._check_user(stream, answer)
         self._note(answer, peer)
-        if problem := peer_version.find_problem(answer):
-            self._unsupported[answer.controller_id, answer.process] = problem
         if hello.purpose == "identity":
             return answer
         if not answer.accepted:
             address = self.book.describe(self.address_of(hello.target))
             raise RefusedByPeer(f"{hello.target} at {address} refused the connection: {answer.reason}", answer)
-        if problem:
+        if problem := peer_version.find_problem(answer):
             raise Unsupported(f"member {answer.controller_id} {problem}: {compatible_versions.REMEDY}")
         return answer
 

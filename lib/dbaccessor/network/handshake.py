@@ -84,8 +84,8 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     A caller of another version may send a `purpose` that this version does not know. `entry` is the index of the log
     entry that the Answer must describe, or 0. `absence` announces that the caller is about to stop
     (`dbaccessor.status.Absence`). `program` is set by a client that has a member on its machine. `is_extra` means that
-    the caller can do without this connection (`dbaccessor.client.write_window`). `version` is "" from 0.10.0. The
-    remaining fields are as in an Answer.
+    the caller can do without this connection (`dbaccessor.client.write_window`). `version` is the caller's release;
+    a caller that is too old, or sends none, may only poll. The remaining fields are as in an Answer.
     """
 
     purpose: str
@@ -99,7 +99,7 @@ class Hello(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     is_extra: bool = False
     absence: str = ""
     program: Program | None = None
-    origin: Origin | None = None  # Set if the purpose is "client", except by 0.10.0.
+    origin: Origin | None = None  # Set if the purpose is "client".
     address: str = ""
     process: str = ""
     dropped: tuple[str, ...] = ()
@@ -156,10 +156,10 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `had_leader`: true if the node has had a leader within the last ten seconds.
     - `nearly_full`: the databases that are close to their limits (`dbaccessor.member.database_sizes`).
     - `free_pages`: the databases with the most free pages.
-    - `version`, `can_shrink`: the release, and whether its node is the engine (`dbaccessor.network.peer_version`).
+    - `version`: the release (`dbaccessor.network.peer_version`).
+    - `can_shrink`: true while the node runs, because 0.11.0 refuses to work with a node without it.
     - `stall`: set while commits have stalled (`dbaccessor.member.stall_watch`). `local_stall` is this node's own,
       unconfirmed view.
-    - `all_can_shrink`, `reports_stalls`: true while the node runs, because 0.10.0 reads them.
     """
 
     accepted: bool
@@ -192,8 +192,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     nearly_full: tuple[DatabaseSize, ...] = ()
     free_pages: tuple[DatabaseSize, ...] = ()
     can_shrink: bool = False
-    all_can_shrink: bool = False
-    # In the JSON, this field is still called "bereft-at", because 0.10.0 knows only that name.
+    # In the JSON, this field is still called "bereft-at", because 0.11.0 knows only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")
     entry: Entry | None = None
     restarts: tuple[LastEntry, ...] = ()
@@ -208,7 +207,6 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     had_leader: bool = False
     stall: Stall | None = None
     local_stall: Stall | None = None
-    reports_stalls: bool = False
     # The locks on this node, and this member's locks for jobs (`dbaccessor.member.proxy.lock_holders`).
     write_locks: tuple[WriteLock, ...] = ()
     job_locks: tuple[WriteLock, ...] = ()

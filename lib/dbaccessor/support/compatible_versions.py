@@ -5,13 +5,12 @@ from __future__ import annotations
 import re
 from typing import Final
 
-OLDEST: Final = "0.10.0"
-UNPATCHED: Final = "runs an unpatched libdqlite instead of the engine"
+OLDEST: Final = "0.11.0"
 REMEDY: Final = "stop all members, upgrade them, and start them again"
 
 
 def is_supported(version: str) -> bool:
-    """Return whether a process that reports this version may work with this one. The earliest releases report ""."""
+    """Return whether a process that reports this version may work with this one. An old one may report ""."""
     return _numbers(version) >= _numbers(OLDEST)
 
 

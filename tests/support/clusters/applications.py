@@ -7,6 +7,7 @@ import socket
 import pytest
 
 from clusters.loopback import Cluster
+from dbaccessor import __version__
 from dbaccessor.client.sync.dialing import read_exactly
 from dbaccessor.dqlite.protocol import base_connection, wire
 from dbaccessor.dqlite.protocol.wire import RequestType
@@ -14,6 +15,7 @@ from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.network.tls import grants, signing
 from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.sql import time_zone
 from dbaccessor.standalone.program import clusters
 from samples.certificate_authority import NOW, put
 
@@ -95,6 +97,7 @@ class Application:
     def call(self, purpose, **claims):
         link = self.dial()
         identity = link.greet(Hello(purpose="identity"))
+        claims.setdefault("version", __version__)
         hello = Hello(purpose=purpose, cluster_uuid=identity.cluster_uuid, epoch=identity.epoch, **claims)
         return link, link.greet(hello)
 
@@ -111,7 +114,7 @@ class Application:
 
     def reader(self):
         link = self.opened()
-        link.query(base_connection.DECLARE_READER)
+        link.query(base_connection.DECLARE_READER, time_zone.current())
         return link
 
 

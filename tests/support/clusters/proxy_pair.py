@@ -57,7 +57,6 @@ class Controller:
             name=self.name,
             running=True,
             version=__version__,
-            can_shrink=True,
         )
         self.terms: Terms | None = self.run(1)
         self.answers: list[Answer] = []

@@ -33,6 +33,7 @@ from db_cluster import AppBag, UnitBag
 from dbaccessor import conf
 from dbaccessor.member.policy import headline
 from dbaccessor.network.tls import signing
+from dbaccessor.support import compatible_versions
 from fakes.application_databases import FakeDatabases
 from refresh import installed_copy, restarts
 from removal import handover
@@ -118,7 +119,7 @@ class FakeControllerd:
         """Start serving as a member of a healthy cluster of this size, by default as the first member."""
         self.status = {
             "state": "serving",
-            "version": "0.10.0",
+            "version": compatible_versions.OLDEST,
             "dqlite-version": "1.18.7",
             "conf": {"generation": 1, "problem": None},
             "cluster": {

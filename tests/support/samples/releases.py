@@ -18,19 +18,15 @@ COMMITS = {
     "0.3.0": "20f16146",
     "0.4.0": "bd6b14e0",
     "0.5.0": "a271cc13",
-    "0.6.0": "21d2124b",
-    "0.7.0": "bb1954f6",
-    "0.8.0": "4dfd1735",
-    "0.9.0": "8bad80fe",
     "0.10.0": "2b08a23f",
     "0.11.0": "932fd7b8",
 }
 # The release whose programs, clients and members must work with this version. Earlier ones only need their data read.
 PREVIOUS = "0.11.0"
 # The newest release that is refused while it runs.
-TOO_OLD = "0.9.0"
+TOO_OLD = "0.10.0"
 # These releases build their own engine. Earlier ones used the machine's libdqlite.
-WITH_A_RECIPE = ("a271cc13", "21d2124b", "bb1954f6", "4dfd1735", "8bad80fe", "2b08a23f", "932fd7b8")
+WITH_A_RECIPE = ("a271cc13", "2b08a23f", "932fd7b8")
 # The marks for a test of such a release, which may have to build that engine first.
 BUILDING = (pytest.mark.long, pytest.mark.timeout(900))
 SUPPORTED = [pytest.param(PREVIOUS, marks=BUILDING)]

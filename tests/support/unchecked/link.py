@@ -8,6 +8,7 @@ import ssl
 import time
 from collections.abc import Iterable
 
+from dbaccessor import __version__
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello
@@ -37,7 +38,7 @@ class Link:
                 self._stream = stack.enter_context(context.wrap_socket(plain))
                 self.address = address
                 found = self._greet(Hello(purpose="identity"))
-                hello = Hello(purpose="client", cluster_uuid=found.cluster_uuid, epoch=found.epoch)
+                hello = Hello(purpose="client", cluster_uuid=found.cluster_uuid, epoch=found.epoch, version=__version__)
                 if found.leading and self._greet(hello).accepted:
                     self._stream.sendall(wire.HELLO)
                     stack.pop_all()

@@ -13,6 +13,7 @@ import dbaccessor
 import paths
 import workload
 from db_cluster import UnitBag
+from dbaccessor.support import compatible_versions
 from fakes.charm_machine import FOUNDED, OWN, Machine, on_disk, own_bag, relation, relation_of, state
 from jobs import services
 from message_facts import has_facts
@@ -117,7 +118,7 @@ def test_active_means_a_member_of_a_cluster_with_a_leader(machine: Machine):
         )
 
     assert out.unit_status == ops.ActiveStatus("leader, 3/3 nodes")
-    assert out.workload_version == "0.10.0"
+    assert out.workload_version == compatible_versions.OLDEST
 
 
 def test_without_a_leader_the_unit_is_not_active(machine: Machine):

@@ -22,14 +22,12 @@ from dbaccessor.sql import counters, statements, time_zone
 from dbaccessor.sql.marks import Anchor
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind
-from dbaccessor.support import compatible_versions
 
 # The protocol does not report whether a transaction is open. If one is, BEGIN fails with the message below.
 PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
 _ROLLBACK = Call(statements.read("ROLLBACK"), ()).request
-# These select the connection's thread pool on the node, and take the time zone. Only the engine returns 1
-# (engine/src/client_sql.c). That of 0.10.0 ignores the zone.
+# These select the connection's thread pool on the node, and take the time zone. See engine/src/client_sql.c.
 DECLARE_READER = f"SELECT {statements.TOKEN_FUNCTION}(?)"
 DECLARE_WRITER = f"SELECT {statements.WRITER_TOKEN_FUNCTION}(?), {counters.FUNCTION}(0)"
 
@@ -70,10 +68,7 @@ class BaseConnection(WireConnection):
 
     async def _declare(self, sql: str, deadline_seconds: float | None) -> None:
         zone = time_zone.current()
-        if (await self.ask_rows(encode_query(sql, (zone,)), deadline_seconds)).rows[0][0] != 1:
-            raise errors.Refused(
-                f"{self.name} runs an old version or an unpatched libdqlite: {compatible_versions.REMEDY}"
-            )
+        await self.ask_rows(encode_query(sql, (zone,)), deadline_seconds)
         self._time_zone = zone
 
     async def leader(self, *, deadline_seconds: float | None = None) -> tuple[int, str] | None:

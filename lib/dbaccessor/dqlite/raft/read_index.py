@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from dbaccessor.dqlite.raft.file_format import CHANGE
 from dbaccessor.dqlite.raft.protocol import APPEND_ENTRIES, Message
 
-# The response ends with eight unused words, which 0.10.0 expects.
+# The response ends with eight unused words, which 0.11.0 expects.
 ANSWER: Final = struct.Struct("<4Q64x")
 
 

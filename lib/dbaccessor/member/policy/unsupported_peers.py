@@ -1,4 +1,4 @@
-"""Keeps a member from acting while another member runs an old release or an unpatched libdqlite. Pure.
+"""Keeps a member from acting while another member runs a release that is too old. Pure.
 
 The two nodes exchange no Raft messages, so the other member may appear to have lost this one, or its leader. Nothing
 may be concluded from that. Both keep responding to polls, so neither counts the other as lost.

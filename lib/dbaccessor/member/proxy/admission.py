@@ -43,7 +43,7 @@ def check_hello(hello: Hello, own: Answer, peer: Peer | None = None, departed: C
 
     `peer` is the identity in the caller's certificate, or None without TLS. An "identity" Hello is refused only if it
     contradicts the certificate, because nodes in different clusters or epochs must be able to poll each other to
-    discover the difference.
+    discover the difference. An old member would also count this one as lost if its polls were refused.
     """
     if peer is not None and (reason := _find_false_claim(hello, peer)) is not None:
         return Refusal("identity", reason)
@@ -67,17 +67,19 @@ def check_hello(hello: Hello, own: Answer, peer: Peer | None = None, departed: C
         return Refusal("name", f"this node is {own.name}, not {hello.target}")
     if not own.running:
         return Refusal("not-running", "this node's database is not running")
-    return None if peer is None else check_departed(hello, own, peer, departed)
+    if peer is not None and (refusal := check_departed(hello, own, peer, departed)):
+        return refusal
+    return _check_version(hello)
 
 
-def check_version(hello: Hello, problem: str | None) -> Refusal | None:
-    """Return a Refusal if the caller has this `problem` (`dbaccessor.network.peer_version`).
-
-    Its polls are still answered, because it would otherwise count this member as lost.
-    """
-    if problem is None or hello.purpose == "identity":
+def _check_version(hello: Hello) -> Refusal | None:
+    if compatible_versions.is_supported(hello.version):
         return None
-    return Refusal("version", f"member {hello.controller_id} {problem}: {compatible_versions.REMEDY}")
+    if hello.controller_id:
+        problem = compatible_versions.too_old(hello.version)
+        return Refusal("version", f"member {hello.controller_id} {problem}: {compatible_versions.REMEDY}")
+    remedy = f"upgrade the program's or charm's copy to {compatible_versions.OLDEST} or later"
+    return Refusal("version", f"the client's dbaccessor is too old: {remedy}")
 
 
 def check_departed(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) -> Refusal | None:

@@ -133,7 +133,6 @@ class Applications:
             address=own.address,
             # The sizes may be those of another application's transaction.
             stall=None if own.stall is None else Stall(own.stall.seconds),
-            reports_stalls=own.reports_stalls,
             version=own.version,
             can_shrink=own.can_shrink,
             # A client only follows a sighting that has a process token. The real tokens are reserved for members.

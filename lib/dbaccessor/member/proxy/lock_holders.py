@@ -25,7 +25,7 @@ _HEAD_START_SECONDS = 2
 
 
 def of_client(ip: str, hello: Hello, peer: Peer | None, keyring: Keyring | None) -> WriteLock:
-    """Return what is known about a client, as a lock without a database. 0.10.0 sends no `origin`."""
+    """Return what is known about a client, as a lock without a database."""
     member = hello.controller_id
     application = ""
     origin = hello.origin or Origin()
@@ -36,7 +36,6 @@ def of_client(ip: str, hello: Hello, peer: Peer | None, keyring: Keyring | None)
         member = ""
     elif hello.program is not None:
         member = controller_of(hello.program.member)
-        origin = hello.origin or Origin(pid=hello.program.process.pid)
     return WriteLock(
         database="",
         seconds=0,

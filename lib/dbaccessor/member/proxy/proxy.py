@@ -374,8 +374,6 @@ class Proxy:
         peer = connection.peer
         answer = msgspec.structs.replace(answer, barred=self.facts.barred)  # A process may have been barred meanwhile.
         refusal = admission.check_hello(hello, answer, peer, self.departed)
-        if refusal is None and (dialer := self.admitted.dialer) is not None:
-            refusal = admission.check_version(hello, dialer.version_problem(hello))
         if refusal is None and hello.purpose in CLIENT_PURPOSES:
             limit_reason = f"this node has reached its limit of {_MAX_CLIENTS} clients"
             refusal = admission.check_connection_limit(hello, self.admitted.count_clients(), _MAX_CLIENTS, limit_reason)

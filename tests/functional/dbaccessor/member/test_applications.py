@@ -18,7 +18,7 @@ from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Hello, MembershipRequest
-from dbaccessor.sql import result_columns, statements
+from dbaccessor.sql import result_columns, statements, time_zone
 
 # Every request in libdqlite's protocol.h, with valid fields, and one that it does not have.
 REQUESTS = {
@@ -242,13 +242,19 @@ def test_every_member_names_a_nearly_full_database_until_rows_are_deleted(shop, 
     cluster.wait(lambda: not named_by(), "the warning ends")
 
 
+def test_an_old_client_is_told_to_upgrade(shop):
+    _, answer = shop.call("client", version="")
+
+    assert (answer.accepted, answer.code) == (False, "version")
+
+
 def test_slow_reads_leave_threads_for_writers_and_for_other_databases(shop, cluster, tmp_path, stack):
     blog = Application(cluster, tmp_path / "blog", stack)
     publish(cluster, msgspec.structs.replace(shop.grant, max_connections=128), blog.grant)
     max_reads = 16
     links = [shop.opened() for _ in range(max_reads + 2)]  # They do not say that they read.
     writer = shop.opened()
-    writer.query(f"SELECT {statements.WRITER_TOKEN_FUNCTION}(1)")
+    writer.query(f"SELECT {statements.WRITER_TOKEN_FUNCTION}(x'{time_zone.current().hex()}')")
     begun = tmp_path / "begun"
     slow = wire.encode(wire.Request(RequestType.QUERY_SQL, (0, "SELECT wait_for(?)"), (str(begun),)))
 

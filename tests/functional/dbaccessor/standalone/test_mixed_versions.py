@@ -1,12 +1,14 @@
 """Members of the previous release are upgraded one at a time. Older ones are refused until all have stopped."""
 
 import asyncio
+import subprocess
 
 import pytest
 
 import dbaccessor
 from clusters.embedded_members import Members
 from dbaccessor import dbapi, errors
+from dbaccessor.support import compatible_versions
 from message_facts import has_facts, with_facts
 from samples import releases
 
@@ -44,7 +46,7 @@ def test_the_previous_release_is_upgraded_one_member_at_a_time_without_an_error(
 
 @pytest.mark.parametrize("released", [releases.TOO_OLD], indirect=True)
 def test_an_older_release_is_refused_while_it_runs_and_upgraded_after_a_full_stop(tmp_path, released):
-    facts = (releases.TOO_OLD, "0.10.0", "stop all members")
+    facts = (releases.TOO_OLD, compatible_versions.OLDEST, "stop all members")
 
     async def query():
         async with await dbaccessor.connect_async(**members.outside) as database:
@@ -100,3 +102,14 @@ def test_an_older_member_that_returns_is_shut_out_and_the_others_keep_serving(tm
         assert [members.wait_for_status(n, is_healthy)["cluster"]["epoch"] for n in range(3)] == [epoch] * 3
         assert db.execute("SELECT n FROM t").fetchall() == [(1,), (2,)]
         assert not list(members.root.glob("*/aside"))
+
+
+def test_an_older_client_is_told_to_upgrade(tmp_path, capfd):
+    releases.extract(releases.COMMITS[releases.TOO_OLD], tmp_path, "lib")
+    with Members(tmp_path / "members") as members:
+        members.form()
+
+        with pytest.raises(subprocess.CalledProcessError):
+            members.run_program("db.execute('SELECT 1')", library=tmp_path / "lib")
+
+    assert has_facts(capfd.readouterr().err, "dbaccessor is too old", "upgrade", compatible_versions.OLDEST)

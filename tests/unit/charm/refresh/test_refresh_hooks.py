@@ -48,7 +48,7 @@ def test_a_refresh_from_an_unsupported_release_blocks_and_changes_nothing(machin
     given = state(relation(), "10.0.0.4/24")
     machine.run(machine.context.on.start(), given)
     machine.controllerd.serve()
-    machine.controllerd.status["version"] = "0.9.0"
+    machine.controllerd.status["version"] = "0.10.0"
     code = workload.installed_code()
     (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 2\n")
     machine.systemd.calls.clear()
@@ -57,7 +57,7 @@ def test_a_refresh_from_an_unsupported_release_blocks_and_changes_nothing(machin
         out = machine.run(machine.context.on.upgrade_charm(), given)
 
     assert out.unit_status.name == "blocked"
-    assert has_facts(out.unit_status.message, "0.9.0", "stop-service", "start-service")
+    assert has_facts(out.unit_status.message, "0.10.0", "stop-service", "start-service")
     assert (machine.systemd.calls, workload.installed_code()) == ([], code)
 
 

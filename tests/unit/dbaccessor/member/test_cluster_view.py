@@ -7,6 +7,7 @@ import msgspec
 from dbaccessor.dqlite.local_node import MemberFact, Probe
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.network.handshake import Answer
+from dbaccessor.support import compatible_versions
 from message_facts import has_facts
 from samples.situations import ME
 
@@ -22,8 +23,7 @@ def answer(n: int, leader: int, members: tuple[MemberFact, ...] = MEMBERS) -> An
         cluster_uuid=ME.cluster_uuid,
         epoch=ME.epoch,
         running=True,
-        version="0.10.0",
-        can_shrink=True,
+        version=compatible_versions.OLDEST,
     )
     return msgspec.structs.replace(
         said, dqlite_id=100 + n, name=NAMES[n], leader=NAMES[leader], leading=n == leader, members=members

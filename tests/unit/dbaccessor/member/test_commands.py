@@ -24,6 +24,7 @@ from dbaccessor.member.worker import Worker
 from dbaccessor.network.handshake import Answer, Outcome
 from dbaccessor.state.identity import Epoch, Identity
 from dbaccessor.state.store import Store
+from dbaccessor.support import compatible_versions
 from fakes import jumping_loop
 from message_facts import has_facts
 
@@ -231,7 +232,7 @@ def view_of(*roles: str, leader: str = "controller-1-2") -> ClusterView:
     """Return the view of controller 0, while members with these roles all answer."""
     facts = tuple(MemberFact(n + 1, f"controller-{n}-{n + 1}", role) for n, role in enumerate(roles))
     usual = Answer(
-        accepted=True, running=True, cluster_uuid="u", epoch=ME.epoch, leader=leader, version="0.10.0", can_shrink=True
+        accepted=True, running=True, cluster_uuid="u", epoch=ME.epoch, leader=leader, version=compatible_versions.OLDEST
     )
     answers = {str(n): msgspec.structs.replace(usual, dqlite_id=n + 1) for n in range(1, len(roles))}
     return ClusterView(ME, Probe(leader, facts), answers)

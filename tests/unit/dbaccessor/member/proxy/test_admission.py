@@ -5,16 +5,26 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from dbaccessor import __version__
 from dbaccessor.dqlite.local_node import MemberFact
 from dbaccessor.member.proxy import admission
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import Epoch
+from message_facts import has_facts
 
 EPOCH = Epoch(number=2, tag="ab")
 OWN = Answer(accepted=True, cluster_uuid="u", epoch=EPOCH, name="controller-0-7", running=True)
-HELLO = Hello(purpose="raft", cluster_uuid="u", epoch=EPOCH, controller_id="1", dqlite_id=8, target="controller-0-7")
+HELLO = Hello(
+    purpose="raft",
+    cluster_uuid="u",
+    epoch=EPOCH,
+    controller_id="1",
+    dqlite_id=8,
+    target="controller-0-7",
+    version=__version__,
+)
 
 
 @pytest.mark.parametrize(
@@ -65,7 +75,14 @@ def test_departed_or_retired_peer_is_admitted_only_under_its_own_id(peer: Peer, 
     facts = msgspec.structs.replace(
         OWN, members=(MemberFact(7, "controller-0-7", "voter"), MemberFact(8, "controller-1-8", "voter"))
     )
-    asks = Hello(purpose="client", cluster_uuid="u", epoch=EPOCH, controller_id=peer.controller_id, dqlite_id=claimed)
+    asks = Hello(
+        purpose="client",
+        cluster_uuid="u",
+        epoch=EPOCH,
+        controller_id=peer.controller_id,
+        dqlite_id=claimed,
+        version=__version__,
+    )
     departed = () if peer.retired else ("1",)
 
     assert (admission.check_hello(asks, facts, peer, departed) is None) is served
@@ -94,3 +111,16 @@ def test_node_without_a_log_admits_a_departed_peer_only_as_its_leader(peer: Peer
 )
 def test_code_of_a_refusal_decides_whether_a_member_is_expelled(code: str, reason: str, is_expelled: bool):
     assert handshake.is_expelled("2", Answer(accepted=False, reason=reason, code=code, leading=True)) == is_expelled
+
+
+@pytest.mark.parametrize("purpose", handshake.CLIENT_PURPOSES)
+@pytest.mark.parametrize("version", ["", "0.10.0"])
+def test_an_old_client_is_told_to_upgrade(purpose: str, version: str):
+    hello = Hello(purpose=purpose, cluster_uuid="u", epoch=EPOCH, version=version)
+
+    code, reason = admission.check_hello(hello, OWN)
+
+    assert code == "version"
+    assert has_facts(reason, "dbaccessor", "upgrade", "0.11.0")
+    assert admission.check_hello(msgspec.structs.replace(hello, purpose="identity"), OWN) is None
+    assert admission.check_hello(msgspec.structs.replace(hello, version="0.11.0"), OWN) is None

@@ -176,7 +176,7 @@ def test_refused_connections_are_evicted_like_unidentified_ones(pair, monkeypatc
     zero, one = pair
 
     assert zero.dialer.keyring is not None
-    hello = handshake.encode(zero.dialer.caller.hello("client", target=one.name))
+    hello = zero.dialer.encode(zero.dialer.caller.hello("client", target=one.name))
     with contextlib.ExitStack() as stack:
         for _ in range(20):
             context = zero.dialer.keyring.current().client

@@ -77,7 +77,7 @@ def admitted_client(pair):
     zero, one = pair
     ip, port = one.proxy.listening
     with zero.dialer.keyring.current().client.wrap_socket(socket.create_connection((ip, port), timeout=5)) as client:
-        client.sendall(handshake.encode(zero.dialer.caller.hello("client", target=one.name)))
+        client.sendall(zero.dialer.encode(zero.dialer.caller.hello("client", target=one.name)))
         assert handshake.decode(handshake.Answer, frame(client)).accepted
         far, _ = one.node.accept()
         with far:
@@ -116,7 +116,7 @@ def test_silent_holder_of_the_write_lock_is_disconnected_for_a_waiter(pair, monk
         client = zero.dialer.keyring.current().client.wrap_socket(
             socket.create_connection(one.proxy.listening, timeout=5)
         )
-        client.sendall(handshake.encode(zero.dialer.caller.hello("client", target=one.name)))
+        client.sendall(zero.dialer.encode(zero.dialer.caller.hello("client", target=one.name)))
         assert handshake.decode(handshake.Answer, frame(client)).accepted
         far, _ = one.node.accept()
         far.settimeout(0.8)

@@ -140,6 +140,6 @@ def test_proxy_reports_the_read_index(start):
 
     with dialing.open_socket(zero.dialer, zero.dialer.caller, one.name, "read-index") as asked:
         asked.send(b"?")
-        response = dialing.read_exactly(asked, 96)  # 0.10.0 reads this many bytes.
+        response = dialing.read_exactly(asked, 96)  # 0.11.0 reads this many bytes.
 
     assert ReadIndex.decode(response) == ReadIndex(3, needed=11, commit=9, changed=11)

@@ -6,22 +6,27 @@ import msgspec
 import pytest
 
 from clusters.proxy_pair import ask
-from dbaccessor import __version__
+from dbaccessor.network import dial
 from dbaccessor.network.dial import RefusedByPeer, Unsupported
 
 
-@pytest.mark.parametrize("facts", [{"version": "0.9.0"}, {"can_shrink": False}], ids=["old", "unpatched"])
-def test_raft_is_refused_in_both_directions_until_another_process_calls(pair, facts):
+def test_no_connection_is_opened_to_an_old_member(pair):
     zero, one = pair
-    one.proxy.facts = msgspec.structs.replace(one.proxy.facts, **facts)
-    zero.proxy.admitted.dialer = zero.dialer
+    one.proxy.facts = msgspec.structs.replace(one.proxy.facts, version="0.10.0")
 
     with pytest.raises(Unsupported, match="stop all members"):
         zero.raft_dialer.connect(one.name)
-    with pytest.raises(RefusedByPeer, match="stop all members"):
-        one.raft_dialer.connect(zero.name)
     assert ask(one).running
 
-    one.dialer.process = "upgraded"
+
+def test_an_old_member_may_only_poll_until_it_is_upgraded(pair, monkeypatch):
+    zero, one = pair
+    with monkeypatch.context() as old:
+        old.setattr(dial, "__version__", "")
+
+        with pytest.raises(RefusedByPeer, match="stop all members"):
+            one.raft_dialer.connect(zero.name)
+        assert ask(zero).running
+
     os.close(one.raft_dialer.connect(zero.name))
-    assert zero.hellos[-1].version == __version__
+    assert zero.refused == ["version"]

@@ -23,12 +23,13 @@ from dbaccessor.network.dial import AddressBook
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.identity import Epoch, Known, controller_of
 from dbaccessor.status import Cluster, Stall, Status, Workers
+from dbaccessor.support import compatible_versions
 from message_facts import has_facts
 from samples import rewording
 from samples.situations import GOOD, LONELY, ME, NAMED, NAMES, conf, silent
 from samples.statuses import typed
 
-SUPPORTED = {"version": "0.10.0", "can_shrink": True}
+SUPPORTED = {"version": compatible_versions.OLDEST}
 
 
 def document(**changes: Any) -> dict[str, Any]:
