@@ -12,7 +12,7 @@ import ops
 from control_socket import Status
 from dbaccessor.problems import status_line
 from dbaccessor.problems.catalogue import Code
-from dbaccessor.problems.problem import Problem, Seriousness
+from dbaccessor.problems.problem import Problem
 from dbaccessor.state import free_space
 from dbaccessor.status import VOTERS, Cluster, Line, without_node_ids
 
@@ -46,16 +46,9 @@ def from_cluster(status: Status | None, units: Collection[str]) -> Sequence[Prob
 
 
 def _problems_in(line: Line | None, status: Status) -> Sequence[Problem]:
-    if line is None:
+    if line is None or not line.problems:  # A controllerd that is too old sends no problems.
         return [Code.DAEMON_STATE(state=status.state).replace(level="active" if status.serves else "waiting")]
-    if line.problems:
-        return line.problems
-    # The controllerd of 0.10.0 sends only the text.
-    cluster = status.cluster or Cluster()
-    is_outage = cluster.stall is not None or (bool(cluster.problem) and not status.serves)
-    return [
-        Problem(seriousness=Seriousness.OUTAGE if is_outage else Seriousness.LOCAL, level=line.level, text=line.text)
-    ]
+    return line.problems
 
 
 def from_disk_error(error: OSError, folder: Path) -> Problem | None:

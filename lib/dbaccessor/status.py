@@ -15,7 +15,6 @@ from dbaccessor.epoch import Epoch
 from dbaccessor.problems.catalogue import Code
 from dbaccessor.problems.problem import Problem
 from dbaccessor.problems.status_line import Line as Line
-from dbaccessor.support import previous_texts
 from dbaccessor.support.majority import quorum
 from dbaccessor.support.node_names import without_node_ids as without_node_ids
 from dbaccessor.support.write_locks import WriteLock
@@ -40,7 +39,7 @@ class Wait(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     since: str
     reason: str
     remedy: str = ""
-    source: Problem | None = msgspec.field(default=None, name="problem")  # 0.10.0 sends only the texts.
+    source: Problem | None = msgspec.field(default=None, name="problem")  # A member that is too old may send none.
 
     @classmethod
     def of(cls, topic: str, problem: Problem, since: str) -> Wait:
@@ -186,7 +185,7 @@ class LocalReads(msgspec.Struct, frozen=True):
 
     @property
     def lacks_voters(self) -> bool:
-        return (self.code or previous_texts.code_of(self.reason)) == "too-few-voters"
+        return self.code == "too-few-voters"
 
 
 class Headline(msgspec.Struct, frozen=True):

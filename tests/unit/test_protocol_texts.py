@@ -9,14 +9,11 @@ import pytest
 
 from backup import last_backup
 from controller.api import messages
-from controller.domain.models import model
 from controller.plugins import rollout
 from controller.scheduler import records, runs
 from controller.unit import database_records
 from dbaccessor.client.local_transactions import leader_requests
 from dbaccessor.dqlite.protocol import group
-from dbaccessor.status import NOT_HA
-from dbaccessor.support import previous_texts
 
 ENGINE_SOURCE = Path(__file__).parents[2] / "engine" / "src"
 
@@ -24,11 +21,7 @@ ENGINE_SOURCE = Path(__file__).parents[2] / "engine" / "src"
 @pytest.mark.parametrize(
     ("current", "released"),
     [
-        # Between members.
-        (previous_texts.DEPARTED, "has departed for good"),
-        (previous_texts.RETIRED, "the authority that signed the certificate of"),
         # From a member to a program.
-        (previous_texts.TOO_FEW_VOTERS, "they need 3 voters"),
         (leader_requests.TIME_AHEAD, "the leader's clock was set back"),
         (group.VIOLATED, "FOREIGN KEY constraint failed"),
         # From the API server to an agent or a client.
@@ -36,11 +29,6 @@ ENGINE_SOURCE = Path(__file__).parents[2] / "engine" / "src"
         (messages.REDIRECT, "redirection required"),
         (messages.TRY_AGAIN, "try again"),
         (messages.UNAUTHORIZED, "unauthorized access"),
-        # From controllerd to the charm and hactl.
-        (model.no_such("NAME"), "there is no model NAME"),
-        (previous_texts.NOT_HA, "not HA: may lose 0"),
-        (previous_texts.FAILED, "failed:"),
-        (previous_texts.FATAL, "fatal:"),
         # In stored data.
         (records.LOST, "its controller has stopped, or has lost the lease"),
         (runs.RESTORED, "the cluster was restored or rebuilt, so it is unknown whether a run has started"),
@@ -59,7 +47,3 @@ def test_text_that_released_versions_match_is_unchanged(current: str, released: 
 )
 def test_engine_sends_the_text_that_clients_match(file: str, text: str):
     assert f'"{text}' in (ENGINE_SOURCE / file).read_text()
-
-
-def test_advice_for_a_small_cluster_starts_with_the_text_that_released_versions_match():
-    assert {code().text for code in NOT_HA} == {previous_texts.NOT_HA}

@@ -35,7 +35,6 @@ from controller.engine.manifold import (
     Worker,
     check,
 )
-from dbaccessor.support import previous_texts
 
 log = logging.getLogger(__name__)
 
@@ -265,7 +264,7 @@ class Engine:
         if previous_failure is not None and count and told_to_stop:
             self._failures[name] = previous_failure
         if error is not None and not is_expected and self._is_fatal(error):
-            self._set_state(node, "stopped", f"{previous_texts.FATAL} {error}", "failed")
+            self._set_state(node, "stopped", f"fatal: {error}", "failed")
             self._fatal = self._fatal or error
             self._ending.set()
         elif told_to_stop:
@@ -292,7 +291,7 @@ class Engine:
             delay = self._delays.after(node.recent_errors) * self._rng.uniform(0.9, 1.1)
             reason = sentence(error)
             log.error("%s failed, restarting it in %.1f s: %s", name, delay, reason, exc_info=error)
-            self._set_state(node, "stopped", f"{previous_texts.FAILED} {reason}", "failed")
+            self._set_state(node, "stopped", f"failed: {reason}", "failed")
             recovery_seconds = min(max(2 * run_seconds, _MIN_RECOVERY_SECONDS), _MAX_RECOVERY_SECONDS)
             self._failures[name] = Failure(count + 1, reason, recovery_seconds)
             self._schedule_start(name, delay)

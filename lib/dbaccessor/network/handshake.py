@@ -35,7 +35,7 @@ from dbaccessor.network.processes import Process
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import Epoch, controller_of
 from dbaccessor.status import DatabaseSize, Stall, Workers
-from dbaccessor.support import decoding, previous_texts
+from dbaccessor.support import decoding
 from dbaccessor.support.write_locks import Origin, WriteLock
 
 MAGIC = b"HAC1"
@@ -259,5 +259,5 @@ def newer_epoch(own: Epoch | None, other: Epoch | None) -> bool:
 
 def is_expelled(controller_id: str, answer: Answer) -> bool:
     """Return whether `answer` is a leader's refusal of a controller that has left and is no longer a member."""
-    has_left = (answer.code or previous_texts.code_of(answer.reason)) == "lost"
+    has_left = answer.code == "lost"
     return has_left and answer.leading and all(controller_of(m.name) != controller_id for m in answer.members)

@@ -29,7 +29,6 @@ from __future__ import annotations
 from typing import Final
 
 from dbaccessor.problems.problem import Definition, Seriousness
-from dbaccessor.support import previous_texts
 
 LOST_DATA, OUTAGE, MEMBER_SUMMARY, LOCAL, FAULT, CAPACITY, WORKLOAD, PRECAUTION, CLUSTER_SUMMARY, NOTE = Seriousness
 BLOCKED: Final = "blocked"
@@ -37,6 +36,7 @@ MAINTENANCE: Final = "maintenance"
 WAITING: Final = "waiting"
 ACTIVE: Final = "active"
 
+_NOT_HA: Final = "not HA: may lose 0"
 POINTER: Final = "see --format=yaml"  # In that format, `juju status` shows the whole message.
 COPY: Final = "the data directory is a copy or is incomplete, and may lack the newest writes"
 _DATA_LOST = "data lost: new, empty cluster since {date}"
@@ -69,9 +69,9 @@ class Code(Definition):
 
     # Fault tolerance
     NO_MARGIN = (NOTE, ACTIVE, "not HA")
-    NOT_HA = (NOTE, ACTIVE, previous_texts.NOT_HA)
-    TOO_FEW_MEMBERS = (NOTE, ACTIVE, previous_texts.NOT_HA, "{grow}")
-    GROWING = (NOTE, ACTIVE, previous_texts.NOT_HA, "waiting for the new units to join")
+    NOT_HA = (NOTE, ACTIVE, _NOT_HA)
+    TOO_FEW_MEMBERS = (NOTE, ACTIVE, _NOT_HA, "{grow}")
+    GROWING = (NOTE, ACTIVE, _NOT_HA, "waiting for the new units to join")
     CRITICAL_ZONE = (NOTE, ACTIVE, "losing zone {zones} stops writes:", "{spread}")
     MEMBERS_JOINING = (NOTE, ACTIVE, "waiting for {names} to join")
     ROLES_CHANGING = (NOTE, ACTIVE, "roles are still changing: {detail}")

@@ -36,7 +36,7 @@ class Seriousness(enum.StrEnum):
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
     """An occurrence of a problem. It carries its own texts, because its reader may be another version.
 
-    `message` is the text and the remedy on one line. `code` is "" if version 0.10.0 has reported the problem.
+    `message` is the text and the remedy on one line. `code` is "" if its reporter is too old to send one.
     """
 
     code: str = ""

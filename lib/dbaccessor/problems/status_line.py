@@ -76,8 +76,7 @@ def _fit(problems: Sequence[Problem]) -> str:
     used = 0
     for index, message in enumerate(messages):
         room = MAX_BYTES - len("...") - used - len(pointer)
-        # A line from 0.10.0 has no code, and is fitted already.
-        takes_pointer = problems[index].code and not problems[index].is_(*_WITHOUT_POINTER)
+        takes_pointer = not problems[index].is_(*_WITHOUT_POINTER)
         if takes_pointer and used + len(message) > MAX_BYTES and room >= 0:
             ends = (message.rfind(separator, 0, room + len(separator)) for separator in (b"; ", b": "))
             end = next((end for end in ends if end > 0), 0)

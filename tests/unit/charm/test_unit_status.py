@@ -9,6 +9,7 @@ from control_socket import Status
 from dbaccessor.epoch import Epoch
 from dbaccessor.problems import status_line
 from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Level, Problem
 from dbaccessor.status import Cluster, Conf, Headline, Line, Member
 
 MEMBERS = tuple(Member(controller_id=str(n), role="voter", leader=not n, answers=True) for n in range(3))
@@ -24,8 +25,11 @@ def said(controller: Line, cluster: Line | None = None) -> Status:
     return msgspec.structs.replace(SERVING, headline=Headline(controller, cluster or controller))
 
 
-# As in 0.10.0, these lines have no codes.
-LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quorum: controller 1 does not answer")
+def line(level: Level, text: str) -> Line:
+    return status_line.render([Problem(level=level, text=text)])
+
+
+LEADER, BLOCKED = line("active", "leader, 3/3 nodes"), line("blocked", "no quorum: controller 1 does not answer")
 
 
 @pytest.mark.parametrize(
@@ -34,7 +38,8 @@ LEADER, BLOCKED = Line("active", "leader, 3/3 nodes"), Line("blocked", "no quoru
         (None, ops.WaitingStatus("controllerd is not responding yet")),
         (said(LEADER), ops.ActiveStatus(LEADER.text)),
         (said(BLOCKED), ops.BlockedStatus(BLOCKED.text)),
-        # After a refresh, the earlier version runs until it is this unit's turn.
+        # A controllerd that is too old keeps running after a refresh, and reports less.
+        (said(Line("active", "leader")), ops.ActiveStatus("controllerd is serving")),
         (SERVING, ops.ActiveStatus("controllerd is serving")),
         (Status(state="starting"), ops.WaitingStatus("controllerd is starting")),
     ],
@@ -51,8 +56,8 @@ def test_of_node_shows_the_node_status_from_controllerd(status: Status | None, s
             "",
             ops.WaitingStatus("see the units' status: the leader unit has no report from its own controllerd yet"),
         ),
-        (said(LEADER, Line("active", "3 voters")), "", ops.ActiveStatus("3 voters")),
-        (said(LEADER, Line("active", "3 voters")), "c/3 leaving", ops.ActiveStatus("3 voters; c/3 leaving")),
+        (said(LEADER, line("active", "3 voters")), "", ops.ActiveStatus("3 voters")),
+        (said(LEADER, line("active", "3 voters")), "c/3 leaving", ops.ActiveStatus("3 voters; c/3 leaving")),
         (said(BLOCKED), "c/3 leaving", ops.BlockedStatus(f"{BLOCKED.text}; c/3 leaving")),
     ],
 )

@@ -55,7 +55,7 @@ def check_uuid(uuid: str) -> str:
 
 
 def no_such(name_or_uuid: str) -> str:
-    """Return the error message for an unknown model. The hactl of 0.10.0 matches it."""
+    """Return the error message for an unknown model."""
     return f"there is no model {name_or_uuid}"
 
 

@@ -14,7 +14,7 @@ from controller.hactl.output import Format, FormatOption, columns
 from controller.unit import control_client
 from controller.unit.failure import DEGRADED, HEALTHY
 from dbaccessor.cli import status_view
-from dbaccessor.support import decoding, previous_texts
+from dbaccessor.support import decoding
 
 _HEADINGS = ("WORKER", "STATE", "SINCE", "STARTS", "NOTE")
 
@@ -43,7 +43,7 @@ class Manifold(msgspec.Struct, frozen=True, rename="kebab"):
 
     @property
     def failed(self) -> bool:
-        return (self.code or previous_texts.code_of(self.why)) == "failed"
+        return self.code == "failed"
 
 
 class Plugin(msgspec.Struct, frozen=True):

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from dbaccessor.network.handshake import PURPOSES, Answer, Hello, newer_epoch
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.state.identity import controller_of, node_name
-from dbaccessor.support import compatible_versions, previous_texts
+from dbaccessor.support import compatible_versions
 
 
 class Refusal(NamedTuple):
@@ -98,8 +98,8 @@ def check_departed(hello: Hello, own: Answer, peer: Peer, departed: Collection[s
     if (is_member or is_leader) and not is_joining:
         return None
     if peer.controller_id in departed:
-        return Refusal("lost", f"member {peer.controller_id} {previous_texts.DEPARTED}")
-    return Refusal("lost", f"{previous_texts.RETIRED} {peer} was replaced")
+        return Refusal("lost", f"member {peer.controller_id} has departed for good")
+    return Refusal("lost", f"the authority that signed the certificate of {peer} was replaced")
 
 
 def is_credible(hello: Hello, own: Answer, peer: Peer) -> bool:

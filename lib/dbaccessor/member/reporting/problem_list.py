@@ -7,13 +7,13 @@ from collections.abc import Iterator
 from dbaccessor.member.policy import remedies, tentative_epoch
 from dbaccessor.problems import status_line
 from dbaccessor.problems.catalogue import Code
-from dbaccessor.problems.problem import Problem, Seriousness
+from dbaccessor.problems.problem import Problem
 from dbaccessor.status import Cluster, Status
-from dbaccessor.support import natural_order, previous_texts, write_locks
+from dbaccessor.support import natural_order, write_locks
 
 
 def collect(status: Status, *, has_hactl: bool) -> list[Problem]:
-    """Return the document's problems, the most serious first. It may come from version 0.10.0."""
+    """Return the document's problems, the most serious first."""
     # The cluster's problem and the state's reason often repeat a wait.
     distinct: dict[str, Problem] = {}
     for problem in filter(None, _find(status, has_hactl=has_hactl)):
@@ -26,11 +26,6 @@ def _find(status: Status, *, has_hactl: bool) -> Iterator[Problem | None]:
     conf = status.conf
     workers = status.workers
     yield from cluster.problems
-    if not cluster.problems and (cluster.problem or cluster.advice):  # 0.10.0 sends only the texts.
-        advice = cluster.advice.removeprefix(f"{previous_texts.NOT_HA}; ")
-        # If an unhealthy cluster reports no problem, its advice describes what is wrong.
-        text, remedy = (cluster.problem, advice) if cluster.problem or cluster.health == "healthy" else (advice, "")
-        yield Problem(seriousness=Seriousness.OUTAGE.value, text=text, remedy=remedy)
     yield from (wait.problem for wait in status.waits)
     if status.reason and not status.serves:  # While serving, `reason` names the leader, not a problem.
         yield Code.STATE(detail=status.reason)

@@ -20,7 +20,7 @@ from dbaccessor.dqlite.protocol.wire import Member, Role
 from dbaccessor.member.replica.applier import BUILDING, Applier
 from dbaccessor.member.worker import Worker
 from dbaccessor.status import Cluster, LocalReads, Status
-from dbaccessor.support import previous_texts, ticks
+from dbaccessor.support import ticks
 
 OFF: Final = "`local_reads` is off"
 _POLL_SECONDS: Final = 1.0
@@ -35,7 +35,7 @@ def find_obstacle(is_wanted: bool, members: Sequence[Member], local_id: int | No
         return LocalReads(False, f"local reads have not been tested on {platform.machine()}", lasting=True)
     roles = [member.role for member in members]
     if 0 < (voters := roles.count(Role.VOTER)) < MIN_VOTERS:
-        reason = f"{previous_texts.TOO_FEW_VOTERS}, and the cluster has {voters}"
+        reason = f"they need {MIN_VOTERS} voters, and the cluster has {voters}"
         return LocalReads(False, reason, lasting=True, code="too-few-voters")
     if any(member.dqlite_id == local_id and member.role is Role.SPARE for member in members):
         # Every member joins as a spare. It stays one only if there are enough stand-bys.

@@ -29,11 +29,4 @@ CHANGES = (
         "tests/unit/dbaccessor/member/proxy/test_admission.py"
         "::test_node_without_a_log_admits_a_departed_peer_only_as_its_leader",
     ),
-    Change(
-        "a refusal from 0.10.0 always counts as an expulsion",
-        "dbaccessor.support.previous_texts:code_of",
-        "lambda text: 'lost'",
-        "tests/unit/dbaccessor/member/proxy/test_admission.py"
-        "::test_code_of_a_refusal_decides_whether_a_member_is_expelled",
-    ),
 )

@@ -103,10 +103,6 @@ def test_node_without_a_log_admits_a_departed_peer_only_as_its_leader(peer: Peer
         ("lost", "in other words", True),
         ("revoked", "in other words", False),
         ("epoch", "member 2 has departed for good", False),
-        # 0.10.0 sends no code.
-        ("", "member 2 has departed for good", True),
-        ("", "the authority that signed the certificate of member 2 was replaced", True),
-        ("", "this node's database is not running", False),
     ],
 )
 def test_code_of_a_refusal_decides_whether_a_member_is_expelled(code: str, reason: str, is_expelled: bool):
