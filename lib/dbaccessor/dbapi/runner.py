@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from dbaccessor import errors
-from dbaccessor.dbapi import batching, conversion, dumps, exceptions, rewriting, time_zones
+from dbaccessor.dbapi import batching, conversion, dumps, rewriting
 from dbaccessor.dbapi.functions import Functions
 from dbaccessor.dbapi.preparation import Preparer
 from dbaccessor.dbapi.rewriting import NOTHING, Edit
@@ -49,7 +49,6 @@ class Runner:
         """The rows that `executemany` has taken from an iterator. Any other call must send these first."""
         self._rules = rules
         self._transactions = rules.transactions
-        self._time_zone = time_zones.LeaderTimeZone(rules.transactions.query_without_snapshot)
         self._wants_types = bool(detect_types & sqlite3.PARSE_DECLTYPES)
 
     def run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
@@ -73,7 +72,7 @@ class Runner:
         if self.functions.names and (callee := self.functions.check_python_call(statement)):
             result = self.functions.run(callee, statement, values)
         else:
-            result = self._run_without_python(statement, values)
+            result = self._transactions.run(statement, values)
         rules.after_statement()
         if edits:
             result = _with_original_names(result, sql, edits)
@@ -93,13 +92,6 @@ class Runner:
             # If an error rolls back all rows, the program has no use for the rest of its iterator.
             reads_ahead = plan is Many.TOGETHER or batching.can_read_ahead(many)
             return self._run_batches(statement, many, caller, reads_ahead=reads_ahead)
-
-    def _run_without_python(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        if statement.calls_date_function and self._time_zone.would_differ_on_leader(statement, values):
-            return time_zones.run_in_own_zone(
-                statement, values, None if self._transactions.is_open else self.local_read_session
-            )
-        return self._transactions.run(statement, values)
 
     def _refuse_many(self, statement: Statement) -> Exception:
         return errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")
@@ -158,20 +150,13 @@ class Runner:
         if is_traced or not self._transactions.is_open:
             return None
         try:
-            write = reader.read(dumps.without_unistr(sql))
+            return reader.read(dumps.without_unistr(sql))
         except errors.Refused:
             return None
-        if write and (statement := write.template.statement).calls_date_function:
-            return (
-                None if self._time_zone.would_differ_on_leader(dataclasses.replace(statement, sql=sql), ()) else write
-            )
-        return write
 
     def _values_for_row(self, statement: Statement, parameters: Parameters) -> tuple[Value, ...]:
         values = self._bind(statement, parameters)
         self._rules.begin_for(statement)
-        if statement.calls_date_function and self._time_zone.would_differ_on_leader(statement, values):
-            raise exceptions.NotSupportedError(time_zones.MISMATCH)
         return values
 
 

@@ -30,7 +30,6 @@ MAX_SUBQUERY_LEVELS: Final = 4000
 # FTS5 evaluates a chain of NOT by recursion.
 MAX_NEGATIONS: Final = 50_000
 _NEGATION: Final = re.compile(r"\bNOT\b")
-DATE_FUNCTIONS: Final = frozenset({"DATE", "TIME", "DATETIME", "JULIANDAY", "UNIXEPOCH", "STRFTIME"})
 NO_VACUUM: Final = "VACUUM is not possible: it would replicate the whole database at once. Free pages are used again"
 # Programs repeat their statements, and each layer parses them again. Longer statements use a cache bounded by size.
 MAX_SHORT_CHARACTERS: Final = 2000
@@ -66,7 +65,6 @@ class Statement:
     """True if the statement uses MATCH, so that any of its strings may be a full-text query."""
     uses_schema: bool = field(kw_only=True)
     called_counters: frozenset[str] = field(kw_only=True)
-    calls_date_function: bool = field(kw_only=True)
     wants_types: bool = field(default=False, kw_only=True)
     wants_rowid: bool = field(default=False, kw_only=True)
     wants_own_rowid: bool = field(default=False, kw_only=True)
@@ -248,7 +246,6 @@ def _read(sql: str) -> Statement:
         searches=any(word.text == "MATCH" for word in words),
         uses_schema=_uses_schema(verb, tokens),
         called_counters=counters.called_by(tokens),
-        calls_date_function=any(a.text in DATE_FUNCTIONS and b.text == "(" for a, b in itertools.pairwise(tokens)),
     )
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import itertools
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -58,32 +57,8 @@ def _hide_internal_tables(sql: str, sql_tokens: Sequence[Token]) -> Iterator[Edi
             # A subquery has no rowid. This join keeps the table itself, and adds no column to it.
             end = (alias or sql_tokens[last]).end
             yield Edit(end, end, f" CROSS JOIN (SELECT DISTINCT {column} {visible}) USING ({column})")
-            table = alias or name
-            yield from _qualify_rowids(sql_tokens, sql[table.start : table.end])
         else:
             yield Edit(start, sql_tokens[last].end, f"(SELECT * {visible})" + ("" if alias else f" AS {name.text}"))
-
-
-def _qualify_rowids(sql_tokens: Sequence[Token], table: str) -> Iterator[Edit]:
-    """Qualify each bare rowid with the table name, if the statement reads only this table.
-
-    Debian builds SQLite 3.40 so that a subquery has a rowid too, which makes the bare name ambiguous.
-    """
-    sources = [at for at in range(len(sql_tokens)) if _is_source(sql_tokens, at)]
-    if (
-        len(sources) != 1
-        or not sql_tokens[0].is_word("SELECT")
-        or sum(token.is_word("SELECT") for token in sql_tokens) != 1
-    ):
-        return
-    if any(
-        token.text.upper() in _ROWID_NAMES and before.is_word("AS") for before, token in itertools.pairwise(sql_tokens)
-    ):
-        return  # The name may mean this alias.
-    for before, token in itertools.pairwise(sql_tokens):
-        follows_operator = before.is_word("SELECT", "WHERE", "BY", "AND", "OR") or before.text in ("(", ",")
-        if token.is_word(*_ROWID_NAMES) and follows_operator:
-            yield Edit(token.start, token.start, f"/*rowid*/{table}.")
 
 
 def shows_types(sql: str) -> bool:
