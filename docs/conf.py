@@ -22,7 +22,6 @@ autodoc_member_order = "bysource"
 autodoc_default_options = {
     "members": True,
     "undoc-members": True,
-    "exclude-members": "give_leadership_away",  # An alias.
 }
 autodoc_preserve_defaults = True
 add_module_names = False

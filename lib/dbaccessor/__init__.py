@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from dbaccessor.client.aio.transaction import Transaction
     from dbaccessor.client.aio.watch import Change, Watch
     from dbaccessor.client.connectors import OutsideConnector
-    from dbaccessor.client.local_reads.freshness import one_proof, read_barrier
+    from dbaccessor.client.local_reads.freshness import read_barrier
     from dbaccessor.dbapi.connecting import connect, connect_async
     from dbaccessor.dqlite.protocol.results import Result
     from dbaccessor.errors import (
@@ -60,7 +60,6 @@ __all__ = [
     "close_all",
     "connect",
     "connect_async",
-    "one_proof",
     "read_barrier",
 ]
 
@@ -81,7 +80,6 @@ _DEFINING_MODULES = {
     "close_all": "dbaccessor.standalone.program.clusters",
     "connect": "dbaccessor.dbapi.connecting",
     "connect_async": "dbaccessor.dbapi.connecting",
-    "one_proof": "dbaccessor.client.local_reads.freshness",
     "read_barrier": "dbaccessor.client.local_reads.freshness",
 }
 

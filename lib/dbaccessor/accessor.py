@@ -223,8 +223,6 @@ class DbAccessor:
         if cluster is not None and any(member.here and member.leader for member in cluster.members):
             await self._running.commands.transfer_leadership()
 
-    give_leadership_away = transfer_leadership  # Its name in 0.4.0.
-
     def status(self) -> dict[str, Any]:
         """Return the node's part of the status document (docs/reference/control-socket.md)."""
         return dict(msgspec.to_builtins(self.describe()))

@@ -107,4 +107,4 @@ def test_the_site_shows_each_name_that_a_package_exports(package):
     page = (ROOT / "docs/reference/python.md").read_text()
     shown = " ".join(re.findall(rf"<!-- generated: python {package} (.*)-->", page)).split()
 
-    assert set(shown) == set(importlib.import_module(package).__all__) - {"__version__", "one_proof"}
+    assert set(shown) == set(importlib.import_module(package).__all__) - {"__version__"}

@@ -48,9 +48,6 @@ def read_barrier() -> Iterator[None]:
         _barrier.reset(token)
 
 
-one_proof = read_barrier  # This was its name in 0.4.0.
-
-
 def required_moment(stale_seconds: float) -> float:
     """Return the time up to which a read that starts now must see all commits.
 
