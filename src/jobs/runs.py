@@ -1,6 +1,6 @@
 """Lets scheduled job runs finish before the charm stops controllerd.
 
-controllerd enforces the deadline. If it does not respond, or is too old to support the request, the charm doesn't wait.
+controllerd enforces the deadline. If it does not respond, the charm doesn't wait.
 """
 
 from __future__ import annotations

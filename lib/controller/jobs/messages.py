@@ -29,8 +29,8 @@ from typing import Any, Final, Literal
 from controller.jobs.definition import DEFAULT_MEMORY_MIB
 
 STOP: Final = b"stop\n"
-# The supervisor sends this before the `Ending` if a scheduled run has succeeded but its process has not exited yet. It
-# is whitespace, so an older controllerd reads it as part of the `Ending`'s JSON.
+# The supervisor sends this before the `Ending` if a scheduled run has succeeded but its process has not exited yet.
+# The launcher of 0.11.0 compares this byte.
 RETURNED: Final = b" "
 # A job has this long between SIGTERM and SIGKILL, unless its lease ends first.
 GRACE_SECONDS: Final = 3.0

@@ -1,1 +1,1 @@
-"""Keeps `launcher.py` at the path where running programs of the previous release start their member."""
+"""Contains `launcher.py`, which starts a member. Running programs execute it by path, so it must not move."""

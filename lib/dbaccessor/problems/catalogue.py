@@ -186,7 +186,7 @@ class Code(Definition):
         "if this persists, check the log and restart {process}")
     NODE_CANNOT_RESTART = (LOCAL, WAITING, "{detail}", "fix the cause; the node will then restart automatically")
     RAFT_NOT_PARSED = (LOCAL, WAITING, "{detail}",
-        "install a libdqlite version that this release was tested with on all members, then restart this one")
+        "run the same release on all members, then restart this one")
     STEP_FAILED = (LOCAL, WAITING, "{state}: {detail}", "retrying every {seconds} s")
     DRAINING = (LOCAL, WAITING, "{detail}")
     FALLBACK_SQLITE = (NOTE, ACTIVE,

@@ -293,8 +293,7 @@ def main(folder, count, seed, seconds, old_library=None):
             cluster.start(*(n for n in everybody if not cluster.alive(n)))
             return all((cluster.status(n).get("cluster") or {}).get("health") == "healthy" for n in everybody)
 
-        # Version 0.8.0 does not detect stalls.
-        with health_watch.recording(cluster, count, everybody[1:] if old_library else everybody, folder / "history"):
+        with health_watch.recording(cluster, count, everybody, folder / "history"):
             counts = inject_faults(cluster, stage, count, random.Random(seed), seconds)
             cluster.wait(is_healthy, "the cluster is healthy again")
         assert cluster.epoch(0) == 1, "a reconfiguration was forced"

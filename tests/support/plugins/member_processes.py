@@ -77,7 +77,6 @@ def abort_at_a_crash() -> None:
         return True
 
     logging.getLogger("dbaccessor.standalone.program.supervisor").addFilter(look)
-    logging.getLogger("dbaccessor.embedded.keeper").addFilter(look)  # The logger's name in version 0.4.0.
 
 
 def _is_member(pid: int) -> bool:

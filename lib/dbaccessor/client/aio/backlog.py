@@ -34,8 +34,7 @@ FULL_SECONDS = 0.15
 _MIN_SECONDS: Final = 0.1
 MAX_SECONDS = 0.5
 _MAX_ATTEMPTS: Final = 3
-# Grouping is suspended for this long after a group fails. The statements may be slow, or the leader may be too old to
-# support groups.
+# Grouping is suspended for this long after a group fails, because its statements may be slow.
 _PAUSE_SECONDS: Final = 5.0
 _UNANSWERED: Final = "the statement was sent with a COMMIT, but no response has arrived"
 

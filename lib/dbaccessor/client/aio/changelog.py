@@ -30,7 +30,7 @@ OPERATIONS: Final = ("insert", "update", "delete")
 BEGAN: Final = "began"
 # This entry records that the next change to the table in `key` may be missing or out of order. Its `name` is LOG.
 DOUBT: Final = "doubt"
-# Like DOUBT, but REPLACE may delete a row unseen. A 0.10.0 watch ignores it, and would never renew the triggers for it.
+# Like DOUBT, but REPLACE may delete a row unseen. Stored triggers write this value.
 REPLACE_DOUBT: Final = "replace doubt"
 
 # `tag` distinguishes entries that have the same sequence number, as can happen after a restore.

@@ -1,4 +1,4 @@
-"""Three members free the memory of a deleted database, but only if all of them support shrinking."""
+"""Three members free the memory of a deleted database."""
 
 import contextlib
 import time
@@ -11,7 +11,6 @@ from clusters.served_members import Served, status
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.standalone import settings
 from dbaccessor.standalone.program import clusters
-from samples import releases
 
 
 @pytest.fixture
@@ -55,19 +54,6 @@ def write_until_snapshot(members, db):
 
     earlier = snapshots()
     until(lambda: db.execute("UPDATE t SET x = randomblob(1e6)") and snapshots() - earlier)
-
-
-def restart(members, n, **variables):
-    members.stop(n)
-    members.start(n, **variables)
-    members.leader()
-
-
-def let_lead(members, n):
-    for _ in range(20):
-        if (leader := members.leader()) != n:
-            restart(members, leader)
-    assert members.leader() == n
 
 
 def open_files(members, n, part):
@@ -130,21 +116,3 @@ def test_every_member_shows_the_free_pages_of_an_emptied_table(members):
     fill(members, "queue", 5).execute("DELETE FROM t")
 
     until(lambda: all(free_megabytes(n) == {"queue": 5} for n in range(3)))
-
-
-@pytest.mark.parametrize("release", releases.SUPPORTED)
-def test_a_released_member_that_supports_shrinking_does_not_delay_it(members, tmp_path, release):
-    (tmp_path / "release").mkdir()
-    releases.unpack(releases.COMMITS[release], tmp_path / "release", "lib")
-    kept = fill(members, "main", 1)
-    restart(members, 2, PYTHONPATH=str(tmp_path / "release" / "lib"))
-    assert status(tmp_path / "2")["version"] == release
-
-    for name, leader in (("as-follower", 1), ("as-leader", 2)):
-        let_lead(members, leader)
-        fill(members, name, 2)
-        delete(members, name)
-
-        until(lambda name=name: on_leader(members, name, "PRAGMA page_count") == 1)
-        write_until_snapshot(members, kept)
-    assert kept.execute("SELECT length(x) FROM t").scalar() == 1e6

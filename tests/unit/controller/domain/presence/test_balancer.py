@@ -10,8 +10,8 @@ from controller.domain.presence.balancer import Balancer
 from controller.domain.presence.tables import Heartbeat
 
 
-def play(counts, seconds, *, dead="", unreachable="", obeys=True):
-    """Return the final counts, and each move's second and size. Agents up to 0.4.0 ignore the suggested controller."""
+def play(counts, seconds, *, dead="", unreachable=""):
+    """Return the final counts, and each move's second and size."""
     loads = {str(n): count for n, count in enumerate(counts)}
     balancers = {n: Balancer(n) for n in loads if n != dead}
     dice = random.Random(1)
@@ -24,14 +24,13 @@ def play(counts, seconds, *, dead="", unreachable="", obeys=True):
                 others = [other for other in balancers if other not in (n, unreachable)]
                 loads[n] -= move.agents
                 for _ in range(move.agents):
-                    loads[move.controller_id if obeys and move.controller_id in others else dice.choice(others)] += 1
+                    loads[move.controller_id if move.controller_id in others else dice.choice(others)] += 1
     return list(loads.values()), moves
 
 
-@pytest.mark.parametrize("obeys", [True, False], ids=["current agents", "agents of 0.4.0"])
 @pytest.mark.parametrize("counts", [(9, 0, 0), (5, 4, 0), (3000, 0, 0), (*[500] * 6, 0), (3, 3, 3, 3, 0)], ids=str)
-def test_agents_spread_and_then_stay(counts, obeys):
-    after, moves = play(counts, 600, obeys=obeys)
+def test_agents_spread_and_then_stay(counts):
+    after, moves = play(counts, 600)
 
     assert max(after) - min(after) <= max(2, sum(counts) / len(counts) / 5)
     assert moves[-1][0] < 300
