@@ -60,8 +60,8 @@ static void after_rollback(void *client)
 	client_transactions_end(client, false);
 }
 
-/* Keep all free pages, because a member of 0.5.0 or earlier overwrites its heap in the snapshot of a database that has
- * shrunk. SQLite asks this only under `auto_vacuum = FULL`, which imports kept up to version 0.4.0. */
+/* Keep all free pages, so that a commit never shrinks its database as a side effect. SQLite asks this only under
+ * `auto_vacuum = FULL`, which databases imported by version 0.4.0 or earlier may have. */
 static unsigned count_pages_to_vacuum(void *data, const char *schema, unsigned pages, unsigned free_pages,
 				      unsigned size)
 {
@@ -69,23 +69,21 @@ static unsigned count_pages_to_vacuum(void *data, const char *schema, unsigned p
 	return 0;
 }
 
-/* A client that passes its time zone also reads DQLITE_SIZED_TEXT. One that passes a number gets this node's zone.
- * The result 1 tells the client that this node knows the mark REFRESHES. */
+/* Takes the client's time zone. A client that calls this also reads DQLITE_SIZED_TEXT. Clients of 0.11.0 require the
+ * result 1. */
 static void take_reader_token(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
 	(void)count;
 	struct client *client = sqlite3_user_data(context);
+	const void *periods = sqlite3_value_blob(arguments[0]);
 
-	if (sqlite3_value_type(arguments[0]) == SQLITE_BLOB) {
-		const void *periods = sqlite3_value_blob(arguments[0]);
-		int code = time_zone_set(client->db, periods, sqlite3_value_bytes(arguments[0]));
-		client->time_zone = time_zone_of(client->db);
-		if (code != SQLITE_OK) {
-			sqlite3_result_error_code(context, code);
-			return;
-		}
-		client->reads_sized_text = true;
+	int code = time_zone_set(client->db, periods, sqlite3_value_bytes(arguments[0]));
+	client->time_zone = time_zone_of(client->db);
+	if (code != SQLITE_OK) {
+		sqlite3_result_error_code(context, code);
+		return;
 	}
+	client->reads_sized_text = true;
 	sqlite3_result_int(context, 1);
 }
 

@@ -101,10 +101,6 @@ static int authorize(void *data, int action, const char *first, const char *seco
 	if (action == SQLITE_TRANSACTION || action == SQLITE_SAVEPOINT) {
 		client->has_lost_transaction = false;
 	}
-	/* Older clients switch it off, and a refresh of the charm does not upgrade those of related applications. */
-	if (action == SQLITE_PRAGMA && sqlite3_stricmp(first, "cache_spill") == 0) {
-		return SQLITE_IGNORE;
-	}
 	return is_allowed(client, action, first, second) ? SQLITE_OK : SQLITE_DENY;
 }
 

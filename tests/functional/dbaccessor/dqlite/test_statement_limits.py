@@ -151,8 +151,9 @@ def test_a_transaction_is_limited_although_its_client_has_not_asked_for_it(conne
     monkeypatch.setattr(size_limits, "commit_bytes", 4 * MIB)
     native.load().guards.apply_limits()
     link = connect()
-    link.run("CREATE TABLE t (b); PRAGMA cache_spill = ON")
+    link.run("CREATE TABLE t (b)")
 
+    assert isinstance(link.execute("PRAGMA cache_spill = ON"), wire.Failure)
     assert link.execute(f"{NUMBERS} INSERT INTO t SELECT zeroblob(1000) FROM c").code == errors.RUNAWAY
     assert link.query("SELECT count(*) FROM t") == [(0,)]
 

@@ -25,10 +25,9 @@ SOURCES = {
 
 @pytest.fixture
 def link(nodes):
-    """A connection that, like a client of 0.10.0, has declared no time zone."""
+    """A connection that, like an independent Dqlite client, has declared no time zone."""
     nodes.found()
     with WireLink(nodes.socket_name(0)) as made:
-        assert made.query(base_connection.DECLARE_READER, 7) == [(1,)]
         made.run("CREATE TABLE t (a, at DATETIME)")
         yield made
 

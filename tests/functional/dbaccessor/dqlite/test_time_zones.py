@@ -88,6 +88,6 @@ def test_invalid_zone_is_refused_and_the_earlier_one_stays(nodes):
     with WireLink(nodes.socket_name(0)) as link:
         assert link.query(base_connection.DECLARE_READER, valid) == [(1,)]
 
-        for zone in (b"", valid[:-1], valid + b"x", valid * 1025, struct.pack("<qq", 0, -(2**63))):
+        for zone in (7, None, b"", valid[:-1], valid + b"x", valid * 1025, struct.pack("<qq", 0, -(2**63))):
             assert link.query(base_connection.DECLARE_READER, zone).code == errors.RANGE
         assert link.query(EPOCH) == [("00:01:00",)]

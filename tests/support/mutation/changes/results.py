@@ -12,7 +12,7 @@ CHANGES = (
         "tests/functional/dbaccessor/client/test_batch_writer.py::test_rows_that_a_failed_write_keeps_are_not_committed",
     ),
     Change(
-        "a client of 0.10.0 is told that its write has failed, although the transaction keeps it",
+        "a client without a time zone is told that its write has failed, although the transaction keeps it",
         "engine/src/client_hooks.c",
         old="client->account->refusal = REFUSED_FOR_NUL;",
         instead="",
