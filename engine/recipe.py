@@ -50,6 +50,9 @@ _LIBDQLITE_FLAGS = (
     "-DLZ4_ENABLED",
     "-DRAFT_API=",
 )
+# Our own files are C23, which GCC 13 knows only by this name. These flags follow libdqlite's, and so override them.
+OWN_FLAGS = ("-std=gnu2x",)
+_OWN_DIRECTORY = "dbaccessor/"
 _LIBDQLITE_TEST_FILES = ("src/raft/fixture.c",)
 # The files of src/unix that libuv's CMakeLists.txt names for Linux.
 _LIBUV_UNIX_FILES = """
@@ -174,7 +177,7 @@ def _compile_dependencies(files: dict[Source, Files], sqlite_source: Source, var
 
 def _compile_libdqlite(files: Files, dependencies: list[Path], variant: Variant) -> Path:
     """Our own files are compiled as a part of libdqlite, so that they can include its headers."""
-    files = files | {f"dbaccessor/{name}": content for name, content in _read("src/*.[ch]").items()}
+    files = files | {_OWN_DIRECTORY + name: content for name, content in _read("src/*.[ch]").items()}
     files = patching.apply_all(_read("patches/*.patch"), files)
     names = [name for name in files if name not in _LIBDQLITE_TEST_FILES]
     return _compile("libdqlite", files, names, [*libdqlite_flags(dependencies), *variant])
@@ -197,12 +200,16 @@ def _compile_lz4(files: Files, variant: Variant) -> Path:
 
 def _compile(part: str, files: Files, names: list[str], flags: list[str]) -> Path:
     """Return a folder with `files`, and with an object for each C file among `names`."""
+    c_files = {name for name in names if name.endswith(".c")}
+    own_files = {name for name in c_files if name.startswith(_OWN_DIRECTORY)}
 
     def make(target: Path) -> None:
         _write(files, target)
-        toolchain.compile_objects(target, [name for name in names if name.endswith(".c")], flags, target)
+        toolchain.compile_objects(target, sorted(c_files - own_files), flags, target)
+        toolchain.compile_objects(target, sorted(own_files), [*flags, *OWN_FLAGS], target)
 
-    return cache.fill(cache.entry(part, sources.checksum_of(files), sorted(names), flags, toolchain.CFLAGS), make)
+    entry = cache.entry(part, sources.checksum_of(files), sorted(names), flags, OWN_FLAGS, toolchain.CFLAGS)
+    return cache.fill(entry, make)
 
 
 def _compile_sqlite(sqlite: Source, files: Files, variant: Variant) -> Path:

@@ -45,7 +45,8 @@ def compiles_without_warnings() -> bool:
     patched = {libdqlite / name for name in re.findall(r"^\+\+\+ b/(\S+\.c)$", patches, re.MULTILINE)}
     commands = [[*command, *recipe.SQLITE_FLAGS, *_APPENDIX_FLAGS, str(ROOT / "engine/sqlite_appendix.c")]]
     flags = [*recipe.libdqlite_flags([]), f"-I{libdqlite}"]
-    commands += [[*command, *flags, str(file)] for file in sorted({*ROOT.glob("engine/src/*.c"), *patched})]
+    commands += [[*command, *flags, *recipe.OWN_FLAGS, str(file)] for file in sorted(ROOT.glob("engine/src/*.c"))]
+    commands += [[*command, *flags, str(file)] for file in sorted(patched)]
     with ThreadPoolExecutor(4) as pool:
         return all(list(pool.map(_succeeds, commands)))
 

@@ -16,7 +16,7 @@ def build(change: Change) -> bytes:
     original = libdqlite / "dbaccessor" / change.where.removeprefix("engine/")
     objects = [file for part in (*dependencies, libdqlite) for file in part.glob("*.o")]
     objects.remove(libdqlite / f"dbaccessor-src-{original.name}.o")
-    flags = [*recipe.libdqlite_flags(dependencies), f"-I{libdqlite}", f"-I{original.parent}"]
+    flags = [*recipe.libdqlite_flags(dependencies), *recipe.OWN_FLAGS, f"-I{libdqlite}", f"-I{original.parent}"]
     with tempfile.TemporaryDirectory(prefix="mutation-") as name:
         folder = Path(name)
         (folder / original.name).write_text(original.read_text().replace(change.old, change.instead))
