@@ -32,7 +32,7 @@ from collections import Counter
 from collections.abc import Iterable
 from itertools import chain
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from prometheus_client.metrics_core import Metric
 
@@ -86,8 +86,6 @@ _ANNOUNCE_SECONDS = 15.0
 _WITHDRAW_SECONDS = 4.0
 _POLL_SECONDS = 0.05
 _ALREADY_RUNNING = 75
-
-_T = TypeVar("_T")
 
 
 class Daemon:
@@ -271,7 +269,7 @@ class Daemon:
     def _jobs(self) -> JobManager | None:
         return self._running_worker(job_manager.NAME, JobManager)
 
-    def _running_worker(self, name: str, kind: type[_T]) -> _T | None:
+    def _running_worker[T](self, name: str, kind: type[T]) -> T | None:
         try:
             output = self._engine.output(name)
         except Missing:

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from dbaccessor import errors
 from dbaccessor.client import retry
@@ -17,20 +17,19 @@ from dbaccessor.client.aio.database import Transaction
 
 log = logging.getLogger(__name__)
 
-_T = TypeVar("_T")
 
 _RETRY_SECONDS = 1.0
 
 
 class Transactor(Protocol):
-    async def run(
-        self, fn: Callable[[Transaction], Awaitable[_T]], *, read_only: bool = False, deadline_seconds: float = 10
-    ) -> _T: ...
+    async def run[T](
+        self, fn: Callable[[Transaction], Awaitable[T]], *, read_only: bool = False, deadline_seconds: float = 10
+    ) -> T: ...
 
 
-async def run_idempotent(
-    database: Transactor, change: Callable[[Transaction], Awaitable[_T]], deadline_seconds: float = 10
-) -> _T:
+async def run_idempotent[T](
+    database: Transactor, change: Callable[[Transaction], Awaitable[T]], deadline_seconds: float = 10
+) -> T:
     """Run an idempotent `change` like Database.run, retrying for as long as its outcome is unknown."""
     deadline = asyncio.get_running_loop().time() + deadline_seconds
     return await retry.run_idempotent(lambda: database.run(change, deadline_seconds=retry.left(deadline)), deadline)
@@ -40,12 +39,12 @@ class _RollBack(Exception):
     """Ends the transaction of a dry run."""
 
 
-async def dry_run(
+async def dry_run[T](
     run: Callable[[Callable[[Transaction], Awaitable[None]]], Awaitable[None]],
-    change: Callable[[Transaction], Awaitable[_T]],
-) -> _T:
+    change: Callable[[Transaction], Awaitable[T]],
+) -> T:
     """Return the result of `change`, and roll its transaction back. `run` is a database's `run`, with its options."""
-    results: list[_T] = []
+    results: list[T] = []
 
     async def change_and_roll_back(tx: Transaction) -> None:
         results.append(await change(tx))
@@ -56,7 +55,7 @@ async def dry_run(
     return results[-1]
 
 
-async def until_done(attempt: Callable[[], Awaitable[_T]]) -> _T:
+async def until_done[T](attempt: Callable[[], Awaitable[T]]) -> T:
     """Return the result of the idempotent `attempt`, retrying while it raises Indefinite or one of `errors.LATER`.
 
     Raises Refused, or Indefinite if the refusal follows an attempt that may have taken effect.

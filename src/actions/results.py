@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
 
 import msgspec
 import ops
@@ -15,10 +14,8 @@ from controller.unit.failure import Failure
 _MAX_ENTRIES = 300
 _MAX_BYTES = 120_000
 
-_T = TypeVar("_T")
 
-
-def listing(name: str, entries: Sequence[_T], line: Callable[[_T], str]) -> dict[str, str]:
+def listing[T](name: str, entries: Sequence[T], line: Callable[[T], str]) -> dict[str, str]:
     """Return the results of a list action: the total count, and as many entries as fit, as text and as JSON."""
     included = entries[:_MAX_ENTRIES]
     while len(msgspec.json.encode(included)) > _MAX_BYTES:

@@ -11,7 +11,6 @@ import dataclasses
 import logging
 import time
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import ops
@@ -38,8 +37,6 @@ _VERDICT = "unused"
 _MAX_INSPECTED_BYTES = 128 << 20  # A hook must not wait for hactl to read a large database.
 _STORAGES = "storages.json"
 _NOT_MOVED = (_ASIDE, _STORAGES, "lost+found")
-
-_T = TypeVar("_T")
 
 
 def take_over(model: ops.Model, facts: Facts) -> Facts:
@@ -170,7 +167,7 @@ def _ask_hactl(directory: Path) -> bool:
     return bool(report["unused"])
 
 
-def _read_json(name: str, kind: type[_T]) -> _T:
+def _read_json[T](name: str, kind: type[T]) -> T:
     try:
         return msgspec.json.decode((paths.STATE_DIR / name).read_bytes(), type=kind)
     except (FileNotFoundError, msgspec.DecodeError):

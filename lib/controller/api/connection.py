@@ -10,7 +10,7 @@ import asyncio
 import functools
 import ssl
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 import websockets
 from websockets.asyncio.client import ClientConnection
@@ -30,8 +30,6 @@ _CLOSE_SECONDS = 2.0
 PING_SECONDS = 10.0
 # If the controller's machine acknowledges no packets for this long, the kernel closes the connection.
 _SILENCE_SECONDS = 4
-
-_T = TypeVar("_T")
 
 
 class _ConnectWithoutRedirects(connect_websocket):
@@ -114,17 +112,17 @@ class Connection:
     async def login(self, params: messages.LoginParams, *, deadline_seconds: float = 30) -> messages.LoginResult:
         return await self.call("Admin", 3, "Login", params, messages.LoginResult, deadline_seconds=deadline_seconds)
 
-    async def call(
+    async def call[T](
         self,
         type: str,
         version: int,
         request: str,
         params: Any = None,
-        kind: type[_T] = messages.Nothing,  # type: ignore[assignment]
+        kind: type[T] = messages.Nothing,  # type: ignore[assignment]
         *,
         id: str = "",
         deadline_seconds: float | None = 30,
-    ) -> _T:
+    ) -> T:
         """Send one request, and return its result as `kind`. Without a deadline, wait as long as the connection lives.
 
         Raises RPCError, ConnectionEnded, TooLate, and BadMessage if the result is not of this kind.

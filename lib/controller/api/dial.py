@@ -22,12 +22,9 @@ import ssl
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from controller.api.scopes import HostPort
 from dbaccessor.network.tls import tls_contexts
-
-_T = TypeVar("_T")
 
 _DISCARD_SECONDS = 1.0
 
@@ -105,21 +102,21 @@ class Untrusted(DialError):
     """A server presented an untrusted certificate. Before retrying, find out which server is at that address."""
 
 
-async def dial(
+async def dial[T](
     addresses: Iterable[HostPort],
-    connect: Callable[[HostPort], Awaitable[_T]],
+    connect: Callable[[HostPort], Awaitable[T]],
     *,
-    discard: Callable[[_T], Awaitable[None]],
+    discard: Callable[[T], Awaitable[None]],
     pace: Pace,
     on_failure: Callable[[Failure], None] = lambda _: None,
-) -> tuple[HostPort, _T]:
+) -> tuple[HostPort, T]:
     """Return the first connection that succeeds, and its address. Raises a DialError if there is none.
 
     `connect` may raise OSError, TimeoutError, EOFError or PeerError, in which case `dial` continues with the other
     addresses. Any other exception propagates. `discard` closes a connection that succeeded too late. No dial is still
     running when this function returns or raises.
     """
-    connections: list[tuple[HostPort, _T]] = []
+    connections: list[tuple[HostPort, T]] = []
     failures: dict[HostPort, Failure] = {}
     progress = asyncio.Event()  # Set whenever a dial succeeds or fails.
 
@@ -141,14 +138,14 @@ async def dial(
     queue = deque(dict.fromkeys(addresses))
     running: dict[HostPort, asyncio.Task[None]] = {}
 
-    async def close_all_but(survivor: tuple[HostPort, _T] | None) -> None:
+    async def close_all_but(survivor: tuple[HostPort, T] | None) -> None:
         for task in running.values():
             task.cancel()
         await asyncio.gather(*running.values(), return_exceptions=True)
         unused = [pair for pair in connections if pair is not survivor]
         await asyncio.gather(*map(close, unused), return_exceptions=True)
 
-    async def close(unused: tuple[HostPort, _T]) -> None:
+    async def close(unused: tuple[HostPort, T]) -> None:
         connections.remove(unused)
         async with asyncio.timeout(_DISCARD_SECONDS):
             await discard(unused[1])

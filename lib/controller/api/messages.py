@@ -6,7 +6,7 @@ request's id. Both sides ignore unknown fields, so either side can be newer.
 
 from __future__ import annotations
 
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 
@@ -38,7 +38,6 @@ SUPERSEDED = "superseded"
 # An error with the code TRY_AGAIN has this key in its info if the cluster has no quorum. The value is the remedy.
 NO_QUORUM = "no-quorum"
 
-_T = TypeVar("_T")
 
 # The close reason that a controller sends to an agent to rebalance the load. It is followed by an address.
 # Other versions match this text, so never reword it.
@@ -225,7 +224,7 @@ def decode_response(data: str | bytes) -> Response:
         raise BadMessage(f"invalid response: {error}") from None
 
 
-def decode_params(asked: Request, kind: type[_T]) -> _T:
+def decode_params[T](asked: Request, kind: type[T]) -> T:
     """Return a request's parameters as `kind`. Raises RPCError with the code BAD_REQUEST, which names the bad field."""
     raw = bytes(asked.params)
     try:
@@ -255,7 +254,7 @@ def encode_error(number: int, error: RPCError) -> bytes:
     )
 
 
-def decode_result(found: Response, kind: type[_T]) -> _T:
+def decode_result[T](found: Response, kind: type[T]) -> T:
     """Return the result in a response. Raises RPCError for an error, and BadMessage if the result is not a `kind`."""
     if found.error:
         raise RPCError(found.error, found.error_code, found.error_info)

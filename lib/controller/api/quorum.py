@@ -7,12 +7,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.status import Status
-
-_T = TypeVar("_T")
 
 AskStatus = Callable[[], Awaitable[Status]]
 
@@ -38,7 +36,7 @@ async def require(status: AskStatus) -> None:
         raise NoQuorum(remedy)
 
 
-async def await_query(query: Awaitable[_T], status: AskStatus, *, changes: bool = False) -> _T:
+async def await_query[T](query: Awaitable[T], status: AskStatus, *, changes: bool = False) -> T:
     """Return the result of a query, or raise NoQuorum as soon as it is clear that the database cannot respond.
 
     If `changes` is true, the query is a write. Then raise Indefinite instead, because the write may have happened.

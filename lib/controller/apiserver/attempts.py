@@ -8,16 +8,13 @@ can never lock the real user out.
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import Final, TypeVar
+from typing import Final
 
 # BURST failures are allowed without delay, and then one more every SECONDS seconds.
 BURST: Final = 10
 SECONDS: Final = 5.0
 _MAX_RECORDS: Final = 20_000
 _MAX_CHARACTERS: Final = 256
-
-_K = TypeVar("_K")
-_V = TypeVar("_V")
 
 
 class Attempts:
@@ -61,7 +58,7 @@ class Attempts:
         taken, updated_at = self._buckets.get((name[:_MAX_CHARACTERS], source), (0.0, now))
         return max(0.0, taken - (now - updated_at) / SECONDS)
 
-    def _remember(self, records: OrderedDict[_K, _V], key: _K, value: _V) -> None:
+    def _remember[K, V](self, records: OrderedDict[K, V], key: K, value: V) -> None:
         records[key] = value
         records.move_to_end(key)
         if len(records) > _MAX_RECORDS:

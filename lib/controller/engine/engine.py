@@ -20,7 +20,7 @@ import random
 import time
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -38,7 +38,6 @@ from controller.engine.manifold import (
 
 log = logging.getLogger(__name__)
 
-_T = TypeVar("_T")
 
 _TIMEOUT_SECONDS = 10.0
 # A worker has recovered once it has run for twice as long as it did before it failed, within these limits.
@@ -372,7 +371,7 @@ class Engine:
             raise Missing(f"{name}: {error}") from error
 
     def _make_getter(self, worker: str, manifold: Manifold) -> Getter:
-        def get(name: str, kind: type[_T]) -> _T:
+        def get[T](name: str, kind: type[T]) -> T:
             if name not in manifold.inputs:
                 raise EngineError(f"{worker} requested {name}, which it did not declare as an input")
             output = self.output(name)

@@ -10,9 +10,7 @@ from __future__ import annotations
 import graphlib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Protocol, TypeVar
-
-_T = TypeVar("_T")
+from typing import Any, Protocol
 
 
 class Worker(Protocol):
@@ -43,7 +41,7 @@ class Uninstall(Exception):
 class Getter(Protocol):
     """Returns the outputs of a manifold's declared inputs. It is valid only during the manifold's `start`."""
 
-    def __call__(self, name: str, kind: type[_T]) -> _T:
+    def __call__[T](self, name: str, kind: type[T]) -> T:
         """Return the output of the input `name`. Raises Missing if it is not running or its output is not a `kind`."""
         ...
 

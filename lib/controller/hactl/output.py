@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import functools
 from collections.abc import Callable, Iterable, Mapping
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 import typer
@@ -20,8 +20,6 @@ from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text import standard_output
 from dbaccessor.support.text.reader import Unreadable
 
-_F = TypeVar("_F", bound=Callable[..., object])
-
 
 class Format(enum.StrEnum):
     TEXT = "text"
@@ -31,7 +29,7 @@ class Format(enum.StrEnum):
 FormatOption = Annotated[Format, typer.Option("--format", help="The output format.")]
 
 
-def ends_program(verb: _F, codes: Mapping[type[Exception], int]) -> _F:
+def ends_program[F: Callable[..., object]](verb: F, codes: Mapping[type[Exception], int]) -> F:
     """Wrap the subcommand `verb`, so that a Failure or an error in `codes` exits with the corresponding status."""
 
     errors: tuple[type[Exception], ...] = (

@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dbaccessor.dbapi.connection import Connection
 from dbaccessor.dqlite.protocol.results import Result
@@ -18,8 +18,6 @@ from dbaccessor.sql.rows import Row, Rows
 
 # The maximum number of concurrent statements outside a transaction. Any others wait.
 _MAX_CONNECTIONS: Final = 16
-
-_T = TypeVar("_T")
 
 
 class _Statements:
@@ -51,7 +49,7 @@ class _Statements:
         rows = await self.read(sql, params)
         return rows.scalar()
 
-    async def _call(self, work: Callable[[Connection], _T]) -> _T:
+    async def _call[T](self, work: Callable[[Connection], T]) -> T:
         """Call `work` with a connection, in that connection's thread."""
         raise NotImplementedError
 
@@ -66,7 +64,7 @@ class AsyncTransaction(_Statements):
         self._connection = connection
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="database")
 
-    async def _call(self, work: Callable[[Connection], _T]) -> _T:
+    async def _call[T](self, work: Callable[[Connection], T]) -> T:
         return await asyncio.wrap_future(self._thread.submit(work, self._connection))
 
     async def _close(self) -> None:
@@ -94,7 +92,7 @@ class AsyncDatabase(_Statements):
             yield transaction
             await transaction._call(Connection.commit)
 
-    async def _call(self, work: Callable[[Connection], _T]) -> _T:
+    async def _call[T](self, work: Callable[[Connection], T]) -> T:
         async with self._free_connections, self._borrow() as borrowed:
             return await borrowed._call(work)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from controller.engine.manifold import Missing
 from controller.leases.lease import Fenced, Key, Token
@@ -19,8 +19,6 @@ from dbaccessor.client import retry
 from dbaccessor.client.aio.database import Consistency, Database, Transaction
 from dbaccessor.dqlite.protocol.results import Rows
 from dbaccessor.sql.parameters import Parameters
-
-_T = TypeVar("_T")
 
 _CREATE_TABLE = (
     "CREATE TABLE IF NOT EXISTS fence (name TEXT NOT NULL PRIMARY KEY, holder TEXT NOT NULL,"
@@ -72,19 +70,19 @@ class FencedDatabase:
         """
         self._closed = True
 
-    async def run(
+    async def run[T](
         self,
-        fn: Callable[[Transaction], Awaitable[_T]],
+        fn: Callable[[Transaction], Awaitable[T]],
         *,
         read_only: bool = False,
         foreign_keys: bool = True,
         deadline_seconds: float = 10,
-    ) -> _T:
+    ) -> T:
         """Run a transaction like Database.run, and check the fence in it."""
         deadline = asyncio.get_running_loop().time() + deadline_seconds
         await self._raise_fence(deadline)
 
-        async def fenced(tx: Transaction) -> _T:
+        async def fenced(tx: Transaction) -> T:
             self._responsibility.check()
             await self._check_fence(tx)
             result = await fn(tx)
@@ -149,9 +147,9 @@ class FencedDatabase:
         if self._closed:
             raise Missing(f"the database {self._database.name} is being deleted")
 
-    async def _run_or_end_lease(
-        self, fn: Callable[[Transaction], Awaitable[_T]], deadline: float, **options: bool
-    ) -> _T:
+    async def _run_or_end_lease[T](
+        self, fn: Callable[[Transaction], Awaitable[T]], deadline: float, **options: bool
+    ) -> T:
         try:
             return await self._database.run(fn, deadline_seconds=retry.left(deadline), **options)
         except Fenced as error:

@@ -7,7 +7,7 @@ import contextlib
 import dataclasses
 import logging
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from controller.engine.manifold import Bounce, EngineError, Getter, Manifold, Missing, Worker
 from controller.leases.fence import FencedDatabase
@@ -19,7 +19,6 @@ from dbaccessor.client.aio.database import Database
 
 log = logging.getLogger(__name__)
 
-_T = TypeVar("_T")
 
 _PAUSE_SECONDS = 0.1
 _REFUSED_PAUSE_SECONDS = 1.0
@@ -121,9 +120,9 @@ def is_responsible(flag: str = "is-responsible") -> Callable[[Manifold], Manifol
 def _fenced_getter(get: Getter, responsibility: Responsibility) -> Getter:
     """Wrap `get` so that it hands out databases only as FencedDatabase, tied to this responsibility."""
 
-    def get_fenced(name: str, kind: type[_T]) -> _T:
+    def get_fenced[T](name: str, kind: type[T]) -> T:
         if kind is FencedDatabase:
-            return cast(_T, responsibility.fenced(get(name, Database)))
+            return cast(T, responsibility.fenced(get(name, Database)))
         output = get(name, kind)
         if isinstance(output, Database):
             raise EngineError(

@@ -14,7 +14,7 @@ import logging
 import math
 from collections.abc import Callable, Collection
 from importlib import metadata
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from controller.domain import paused_copy
 from controller.domain.models.service import Models
@@ -30,7 +30,6 @@ from controller.poller import Poller
 
 log = logging.getLogger(__name__)
 
-_T = TypeVar("_T")
 
 # A manifold starts only if the rollout was read this recently, because this controller may have been cut off during a
 # change.
@@ -174,16 +173,16 @@ class _Package(Isolation):
             self.has_met_old_reading = True
             raise Missing(_UNKNOWN)
 
-    def adapt(self, found: _T) -> _T:
+    def adapt[T](self, found: T) -> T:
         if self.patcher is not None and isinstance(found, Models):  # A model's manifolds reach the databases here.
             if self._models is None or self._models[0] is not found:
                 self._models = found, copy.copy(found)
                 self._models[1].databases = self.adapt(found.databases)
-            return cast(_T, self._models[1])
+            return cast(T, self._models[1])
         if self.patcher is None or not isinstance(found, Databases):
             return found
         if self._databases is None or self._databases[0] is not found:  # A gate compares its inputs by identity.
             patched = copy.copy(found)
             patched.create = functools.partial(self.patcher.create, cast(Any, found))
             self._databases = found, patched
-        return cast(_T, self._databases[1])
+        return cast(T, self._databases[1])

@@ -15,15 +15,13 @@ import logging
 import types
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from controller.engine.engine import sentence
 from controller.engine.manifold import EngineError, Getter, Manifold, Worker
 
 log = logging.getLogger(__name__)
 
-_T = TypeVar("_T")
-_F = TypeVar("_F", bound=Callable[..., Any])
 
 # A cancelled worker waits this long for its threads. Its lease is not released in the meantime, but may expire.
 _THREADS_SECONDS = 10.0
@@ -60,11 +58,11 @@ class Isolation:
     def admit(self) -> None:
         """Raise Missing if no manifold of the package may start now."""
 
-    def adapt(self, found: _T) -> _T:
+    def adapt[T](self, found: T) -> T:
         """Return the value that the package receives in place of `found`, another worker's output."""
         return found
 
-    def call(self, function: Callable[..., _T], *arguments: object) -> _T:
+    def call[T](self, function: Callable[..., T], *arguments: object) -> T:
         """Call one of the package's functions. An attempt to exit raises Exited."""
         with self._entered(set()):
             return self._call(function, *arguments)
@@ -73,7 +71,7 @@ class Isolation:
         """Return a copy of the manifold that runs all of its code inside this Isolation."""
 
         def start(get: Getter) -> Worker:
-            def get_adapted(name: str, kind: type[_T]) -> _T:
+            def get_adapted[T](name: str, kind: type[T]) -> T:
                 return self.adapt(get(name, kind))
 
             self.admit()
@@ -112,7 +110,7 @@ class Isolation:
                 )
             raise
 
-    def submit(self, function: Callable[[], _T], calls: set[Future[Any]]) -> Future[_T]:
+    def submit[T](self, function: Callable[[], T], calls: set[Future[Any]]) -> Future[T]:
         future = self._pool.submit(self._call, function)
         for pending in (calls, _ALL_CALLS):
             pending.add(future)
@@ -133,7 +131,7 @@ class Isolation:
                 _CURRENT.reset(token)
 
 
-def run(main: Coroutine[Any, Any, _T]) -> _T:
+def run[T](main: Coroutine[Any, Any, T]) -> T:
     """Like asyncio.run, but with a thread pool for each Isolation.
 
     An exit from another task or a callback stops only that task or callback. KeyboardInterrupt counts as such an exit,
@@ -166,7 +164,7 @@ def has_busy_threads() -> bool:
 class _DispatchingExecutor(ThreadPoolExecutor):
     """The loop's default executor. It passes a plugin's calls to the thread pool of its package."""
 
-    def submit(self, fn: Callable[..., _T], /, *args: Any, **kwargs: Any) -> Future[_T]:
+    def submit[T](self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         current = _CURRENT.get(None)
         if current is None:
             return super().submit(fn, *args, **kwargs)
@@ -186,11 +184,11 @@ class _IsolatedWorker:
         await self._isolation.run(self.worker)
 
 
-def _no_inputs(name: str, kind: type[_T]) -> _T:
+def _no_inputs[T](name: str, kind: type[T]) -> T:
     raise EngineError(f"a constant manifold cannot have the input {name}")
 
 
-def _call(function: Callable[..., _T], *arguments: object) -> _T:
+def _call[T](function: Callable[..., T], *arguments: object) -> T:
     return function(*arguments)
 
 
@@ -198,5 +196,5 @@ async def _run(worker: Worker) -> None:
     await worker.run()
 
 
-def _with_filename(function: _F, file: str) -> _F:
-    return cast(_F, types.FunctionType(function.__code__.replace(co_filename=file), globals()))
+def _with_filename[F: Callable[..., Any]](function: F, file: str) -> F:
+    return cast(F, types.FunctionType(function.__code__.replace(co_filename=file), globals()))

@@ -16,7 +16,7 @@ import struct
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -33,8 +33,6 @@ _RESERVED_COPIES: Final = 4
 _PART_BYTES: Final = 1 << 20
 _SILENCE_SECONDS: Final = 30.0
 _LENGTH: Final = struct.Struct("<H")
-
-_T = TypeVar("_T")
 
 
 class Offer(msgspec.Struct, frozen=True):
@@ -143,11 +141,11 @@ def _encode(message: Offer | Reply) -> bytes:
     return _LENGTH.pack(len(body)) + body
 
 
-async def _read(read_exactly: Callable[[int], Awaitable[bytes]], kind: type[_T]) -> _T:
+async def _read[T](read_exactly: Callable[[int], Awaitable[bytes]], kind: type[T]) -> T:
     (length,) = _LENGTH.unpack(await _in_time(read_exactly(_LENGTH.size)))
     return decoding.from_json(await _in_time(read_exactly(length)), kind)
 
 
-async def _in_time(step: Awaitable[_T]) -> _T:
+async def _in_time[T](step: Awaitable[T]) -> T:
     async with asyncio.timeout(_SILENCE_SECONDS):
         return await step

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import time
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -30,8 +29,6 @@ _SWITCHOVER_SECONDS = 20.0
 # How long `post` keeps retrying. After a restart, controllerd's workers may take this long to respond.
 _RETRY_SECONDS = 10.0
 _RETRY_INTERVAL_SECONDS = 0.2
-
-_T = TypeVar("_T")
 
 
 class Refused(msgspec.Struct, frozen=True):
@@ -81,13 +78,13 @@ def ask(
     return response
 
 
-def get(state_dir: Path, target: str, kind: type[_T], timeout_seconds: float = DATABASE_SECONDS) -> _T:
+def get[T](state_dir: Path, target: str, kind: type[T], timeout_seconds: float = DATABASE_SECONDS) -> T:
     return decoded(ask(state_dir, "GET", target, None, timeout_seconds), kind)
 
 
-def post(
-    state_dir: Path, target: str, document: object, kind: type[_T], timeout_seconds: float = DATABASE_SECONDS
-) -> _T:
+def post[T](
+    state_dir: Path, target: str, document: object, kind: type[T], timeout_seconds: float = DATABASE_SECONDS
+) -> T:
     """Post an idempotent request, and return the response as `kind`. Retry while the outcome is unknown.
 
     Raises Failure, or its subclass AfterDoubt if a retry was rejected.
@@ -151,7 +148,7 @@ def _encode(document: object) -> bytes:
         raise Failure("an argument is not valid UTF-8: save its file as UTF-8", USAGE) from None
 
 
-def decoded(answer: bytes, kind: type[_T]) -> _T:
+def decoded[T](answer: bytes, kind: type[T]) -> T:
     try:
         return decoding.from_json(answer, kind)
     except msgspec.DecodeError as error:

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import secrets
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.backup.loading import Source
@@ -23,8 +23,6 @@ from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 _STEP_SECONDS: Final = 120.0
 _ABANDON_SECONDS: Final = 30.0
 _PREFIX: Final = "import-"
-
-_T = TypeVar("_T")
 
 
 class Import:
@@ -119,7 +117,7 @@ class Import:
             " name with --database, or stop every member and add --put-aside to replace all databases"
         )
 
-    async def _run(self, name: str, fn: Callable[[Transaction], Awaitable[_T]], *, read_only: bool = False) -> _T:
+    async def _run[T](self, name: str, fn: Callable[[Transaction], Awaitable[T]], *, read_only: bool = False) -> T:
         """Run the idempotent `fn` in a transaction on the database `name`."""
         database = self._databases.unlisted(name)
         deadline = asyncio.get_running_loop().time() + _STEP_SECONDS

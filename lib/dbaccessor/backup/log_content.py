@@ -14,7 +14,7 @@ import struct
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Final, TypeVar
+from typing import IO, Final
 
 from dbaccessor import errors
 from dbaccessor.client.aio.namespaces import CONTROLLER
@@ -36,8 +36,6 @@ _PAGE_COUNT: Final = slice(28, 32)
 _APPLICATION_ID: Final = slice(68, 72)
 _PART_BYTES: Final = 1 << 20
 _MAX_HEAD_BYTES: Final = 4096  # Enough for any name that SQLite opens.
-
-_Bytes = TypeVar("_Bytes", bytes, memoryview)
 
 
 @dataclass(frozen=True)
@@ -202,7 +200,7 @@ def is_understood(kind: int, entry: bytes | memoryview, page_bytes: int) -> bool
     return bool(is_complete and size == page_bytes)
 
 
-def decode(entry: _Bytes) -> tuple[str, list[tuple[int, _Bytes]]]:
+def decode[Bytes: (bytes, memoryview)](entry: Bytes) -> tuple[str, list[tuple[int, Bytes]]]:
     """Return the name of the database, and the number and the content of each changed page."""
     name, offset = values.text_at(bytes(entry[:_MAX_HEAD_BYTES]), WORD.size)
     offset += 2 * WORD.size

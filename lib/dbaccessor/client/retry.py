@@ -14,12 +14,8 @@ import contextlib
 import math
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from typing import TypeVar, TypeVarTuple
 
 from dbaccessor import errors
-
-_T = TypeVar("_T")
-_Arguments = TypeVarTuple("_Arguments")
 
 # Pauses between two attempts. They are long enough to add little load to an election, but shorter than a failover.
 FIRST_PAUSE_SECONDS = 0.005
@@ -104,7 +100,7 @@ class Retries:
         self._pauses: Iterator[float] | None = None  # None until an attempt has failed.
         self._is_exhausted = False
 
-    async def run(self, attempt: Callable[[*_Arguments], Awaitable[_T]], *arguments: *_Arguments) -> _T:
+    async def run[*Arguments, T](self, attempt: Callable[[*Arguments], Awaitable[T]], *arguments: *Arguments) -> T:
         """Call `attempt` until it succeeds, and return its result. Raise its last error if no attempt is left.
 
         An attempt may itself call `run` for one of its steps. If that inner call gives up, so does the outer one.
@@ -148,7 +144,7 @@ class Doubt:
             raise errors.Indefinite(f"{self.error}; the retry failed: {last}", code=self.error.code) from last
 
 
-async def run_idempotent(attempt: Callable[[], Awaitable[_T]], deadline: float) -> _T:
+async def run_idempotent[T](attempt: Callable[[], Awaitable[T]], deadline: float) -> T:
     """Call the idempotent `attempt`, and return its result. After Indefinite, try again until the deadline.
 
     If a later attempt fails, raise Indefinite, because the earlier attempt may have taken effect.

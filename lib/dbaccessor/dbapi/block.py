@@ -5,28 +5,24 @@ from __future__ import annotations
 import contextlib
 import functools
 from collections.abc import Callable, Generator
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Any
 
 from dbaccessor.support import interruptions
 
-_P = ParamSpec("_P")
-_R = TypeVar("_R")
-_T = TypeVar("_T")
 
-
-class Block(Generic[_T]):
+class Block[T]:
     """Like `contextlib.contextmanager`, but guarantees that the generator ends with the `with` statement.
 
     If a signal handler raises inside contextlib, the generator stays alive as long as that exception does. Its
     transaction would remain open, and swallow the statements in the program's `except` clause.
     """
 
-    def __init__(self, make_steps: Callable[[], Generator[_T]]) -> None:
+    def __init__(self, make_steps: Callable[[], Generator[T]]) -> None:
         self._make_steps = make_steps
         self._steps = steps = make_steps()
         self._manager = contextlib.contextmanager(lambda: steps)()
 
-    def __enter__(self) -> _T:
+    def __enter__(self) -> T:
         interruptions.guard(self, self.abort)
         return self._manager.__enter__()
 
@@ -38,11 +34,11 @@ class Block(Generic[_T]):
         """End the block as an exception would, unless it has already ended."""
         self._steps.close()
 
-    def __call__(self, function: Callable[_P, _R]) -> Callable[_P, _R]:
+    def __call__[**P, R](self, function: Callable[P, R]) -> Callable[P, R]:
         """As a decorator, run each call of the function in a block of its own."""
 
         @functools.wraps(function)
-        def in_block(*arguments: _P.args, **keywords: _P.kwargs) -> _R:
+        def in_block(*arguments: P.args, **keywords: P.kwargs) -> R:
             with Block(self._make_steps):
                 return function(*arguments, **keywords)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from dbaccessor.dbapi import exceptions
 from dbaccessor.dbapi.transactions import Transactions
@@ -24,10 +24,7 @@ class _Connection(Protocol):
     def _abandon(self) -> None: ...
 
 
-_C = TypeVar("_C", bound=_Connection)
-
-
-def as_transaction(connection: _C) -> Generator[_C]:
+def as_transaction[C: _Connection](connection: C) -> Generator[C]:
     try:
         try:
             connection._lock_at_next_statement()
@@ -41,7 +38,7 @@ def as_transaction(connection: _C) -> Generator[_C]:
         raise
 
 
-def as_savepoint(connection: _C) -> Generator[_C]:
+def as_savepoint[C: _Connection](connection: C) -> Generator[C]:
     is_released = False
     try:
         connection._run("SAVEPOINT block", ())

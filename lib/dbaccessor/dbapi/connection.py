@@ -11,7 +11,7 @@ import os
 import threading
 from collections.abc import Callable, Generator, Iterable
 from types import EllipsisType
-from typing import Any, ClassVar, Final, TypeVar, cast
+from typing import Any, ClassVar, Final, cast
 
 from dbaccessor import errors
 from dbaccessor.dbapi import block_steps, exceptions
@@ -33,10 +33,8 @@ _INTERRUPTED: Final = (
     " flag or raise an exception"
 )
 
-_Method = TypeVar("_Method", bound=Callable[..., Any])
 
-
-def exclusive(method: _Method) -> _Method:
+def exclusive[Method: Callable[..., Any]](method: Method) -> Method:
     """Decorate a `Connection` method so that it holds the connection's lock and raises PEP 249 exceptions.
 
     This is not a context manager, because an exception inside one written in Python would leave the lock held.
@@ -61,7 +59,7 @@ def exclusive(method: _Method) -> _Method:
                 if self._closed:
                     self._session.abandon()
 
-    return cast(_Method, locked)
+    return cast(Method, locked)
 
 
 class Connection(Extensions):

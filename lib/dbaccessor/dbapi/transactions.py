@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol, TypeVar, cast, runtime_checkable
+from typing import Final, Protocol, cast, runtime_checkable
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
@@ -30,8 +30,6 @@ _CHANGED_BY_DROP: Final = (
     """ AND f."table" = ?1 COLLATE NOCASE AND s.name <> ?1 COLLATE NOCASE"""
     " AND f.on_delete NOT IN ('NO ACTION', 'RESTRICT')"
 )
-
-_T = TypeVar("_T")
 
 
 class Session(Protocol):
@@ -206,7 +204,7 @@ class Transactions:
             self._temporary_names.expire(self._record.committed_names | self._record.freed_names)
             self._last_ended = transaction
 
-    def wait_for(self, request: Callable[..., _T], *arguments: object) -> _T:
+    def wait_for[T](self, request: Callable[..., T], *arguments: object) -> T:
         """Call a session method that sends a request, with `is_waiting` set."""
         try:
             try:

@@ -9,7 +9,7 @@ import contextlib
 import functools
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from sqlalchemy.engine import AdaptedConnection
 from sqlalchemy.util import await_only
@@ -18,7 +18,6 @@ from dbaccessor import dbapi
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.support import blocking
 
-_T = TypeVar("_T")
 _SETTINGS = ("autocommit", "isolation_level", "row_factory", "text_factory")
 
 
@@ -43,7 +42,7 @@ class ThreadedConnection(AdaptedConnection):
         else:
             super().__setattr__(name, value)
 
-    def call(self, fn: Callable[..., _T], *arguments: object) -> _T:
+    def call[T](self, fn: Callable[..., T], *arguments: object) -> T:
         return await_only(blocking.call(lambda: fn(*arguments), self._thread))
 
     def cursor(self) -> _Cursor:

@@ -12,7 +12,6 @@ import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import ParamSpec, TypeVar
 
 import msgspec
 
@@ -46,9 +45,6 @@ log = logging.getLogger(__name__)
 # Some changes can be completed only by a new process. Wait this long before exiting, so that the status can show why.
 _NEW_PROCESS_SECONDS = 10.0
 _INTERRUPTED = "an interrupted change on disk could not be completed"
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 @dataclass(kw_only=True)
@@ -393,7 +389,7 @@ class Executor:
             )
 
 
-async def _finish_in_thread(change: Callable[_P, _T], *args: _P.args, **options: _P.kwargs) -> _T:
+async def _finish_in_thread[**P, T](change: Callable[P, T], *args: P.args, **options: P.kwargs) -> T:
     """Run a disk change in a thread. If cancelled, still wait for it, because a new worker may need the files."""
     task = asyncio.ensure_future(asyncio.to_thread(change, *args, **options))
     try:

@@ -24,7 +24,7 @@ version refuses a new purpose.
 from __future__ import annotations
 
 import struct
-from typing import Final, Literal, TypeVar, get_args
+from typing import Final, Literal, get_args
 
 import msgspec
 
@@ -219,9 +219,6 @@ class Outcome(msgspec.Struct, frozen=True):
     reason: str
 
 
-_T = TypeVar("_T", Hello, Answer, Outcome, Program)
-
-
 def encode(frame: Hello | Answer | Outcome | Program) -> bytes:
     body = msgspec.json.encode(frame)
     return HEADER.pack(MAGIC, len(body)) + body
@@ -239,7 +236,7 @@ def body_length(header: bytes) -> int:
     return int(length)
 
 
-def decode(kind: type[_T], body: bytes) -> _T:
+def decode[T: (Hello, Answer, Outcome, Program)](kind: type[T], body: bytes) -> T:
     """Parse the JSON body of a frame as a `kind`. Raises BadFrame."""
     try:
         return decoding.from_json(body, kind)

@@ -7,7 +7,7 @@ import contextlib
 import socket
 import ssl
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 _CHUNK_BYTES = 64 * 1024
 # Before closing, read and discard pending data, up to these limits. If any is left, the kernel sends a reset, which
@@ -18,7 +18,6 @@ _LINGER_BYTES = 1 << 20
 Socket = socket.socket | ssl.SSLSocket
 # A non-blocking socket raises these if it has nothing to read, or cannot write, at this moment.
 NOT_NOW = (BlockingIOError, InterruptedError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
-_T = TypeVar("_T")
 
 _DUMMY_CONTEXT = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 
@@ -110,7 +109,7 @@ class Stream:
     def close(self) -> None:
         self.socket.close()
 
-    async def _call_when_ready(self, operation: Callable[..., _T], *arguments: object, writes: bool = False) -> _T:
+    async def _call_when_ready[T](self, operation: Callable[..., T], *arguments: object, writes: bool = False) -> T:
         while True:
             try:
                 return operation(*arguments)

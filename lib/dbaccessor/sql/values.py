@@ -9,13 +9,12 @@ from __future__ import annotations
 import functools
 import struct
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 Value = int | float | str | bytes | None
 Parameters = Sequence[Value]
 
-_T = TypeVar("_T")
-_Reader = Callable[[bytes, int], tuple[_T, int]]
+type _Reader[T] = Callable[[bytes, int], tuple[T, int]]
 
 WORD: Final = 8
 _U64: Final = struct.Struct("<Q")

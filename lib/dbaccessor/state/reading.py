@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -24,9 +24,6 @@ MARKER = "identity"
 
 class NewerFile(RuntimeError):
     """A newer version has written this file. The file stays unchanged; refresh this unit."""
-
-
-_T = TypeVar("_T", Identity, Members, Journal, DbState)
 
 
 class StateReader:
@@ -74,7 +71,7 @@ class StateReader:
         except (FileNotFoundError, NotADirectoryError, ValueError):
             return None
 
-    def _load(self, name: str, kind: type[_T]) -> _T | None:
+    def _load[T: (Identity, Members, Journal, DbState)](self, name: str, kind: type[T]) -> T | None:
         path = self.state_dir / name
         try:
             raw = path.read_bytes()

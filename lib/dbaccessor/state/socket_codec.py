@@ -16,13 +16,11 @@ from __future__ import annotations
 import json
 import socket
 from collections.abc import Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from dbaccessor.support import decoding
-
-_T = TypeVar("_T")
 
 _RECEIVE_BYTES: Final = 64 * 1024
 
@@ -32,7 +30,7 @@ def encode_line(message: object) -> bytes:
     return json.dumps(msgspec.to_builtins(message)).encode() + b"\n"
 
 
-def decode_line(line: bytes, kind: type[_T]) -> _T | None:
+def decode_line[T](line: bytes, kind: type[T]) -> T | None:
     """Return the message in a line, or None if it is not of this kind."""
     try:
         return decoding.convert(json.loads(line), kind)

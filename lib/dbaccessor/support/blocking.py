@@ -6,15 +6,13 @@ import asyncio
 import contextvars
 from collections.abc import Callable
 from concurrent.futures import Executor
-from typing import Final, TypeVar
-
-_T = TypeVar("_T")
+from typing import Final
 
 # Only these errors guarantee that the executor has not queued the work.
 _SHUTDOWN_ERRORS: Final = ("cannot schedule new futures after interpreter shutdown", "can't register atexit")
 
 
-async def call(work: Callable[[], _T], executor: Executor | None = None) -> _T:
+async def call[T](work: Callable[[], T], executor: Executor | None = None) -> T:
     """Return the result of `work`, which runs on a thread. While the interpreter exits, it blocks the loop instead."""
     context = contextvars.copy_context()
     try:

@@ -10,30 +10,28 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
-
-_T = TypeVar("_T")
 
 _preparing = threading.Lock()
 # One decoder for each type. This cache needs no size limit, because the source code has a fixed number of types.
 _decoders: dict[Any, msgspec.json.Decoder[Any]] = {}
 
 
-def from_json(text: bytes | str, kind: type[_T]) -> _T:
+def from_json[T](text: bytes | str, kind: type[T]) -> T:
     """Return the value in `text`.
 
     Raises msgspec.DecodeError, including for text that is not UTF-8 or nested too deeply.
     """
-    decoder: msgspec.json.Decoder[_T] = _decoders.get(kind) or _prepare(kind)
+    decoder: msgspec.json.Decoder[T] = _decoders.get(kind) or _prepare(kind)
     try:
         return decoder.decode(text)
     except (UnicodeDecodeError, RecursionError) as error:
         raise msgspec.DecodeError(str(error)) from error
 
 
-def convert(value: object, kind: type[_T], dec_hook: Callable[[type, Any], Any] | None = None) -> _T:
+def convert[T](value: object, kind: type[T], dec_hook: Callable[[type, Any], Any] | None = None) -> T:
     """Convert plain values (dict, list, str, …) to this type. Raises msgspec.ValidationError."""
     if kind not in _decoders:
         _prepare(kind)

@@ -4,26 +4,24 @@ from __future__ import annotations
 
 import collections
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 _DROPPED: Final = "{} log lines were dropped because the log was not being read"
 
-_T = TypeVar("_T")
 
-
-class LogQueue(Generic[_T]):
+class LogQueue[T]:
     """Holds entries up to a total size of `capacity`. By default, an entry has size 1 and is one line.
 
     It takes no lock, so it works in finalizers and under gevent. Without the caller's lock, the counts are approximate.
     """
 
     def __init__(
-        self, capacity: int, size_of: Callable[[_T], int] = lambda _: 1, lines_in: Callable[[_T], int] = lambda _: 1
+        self, capacity: int, size_of: Callable[[T], int] = lambda _: 1, lines_in: Callable[[T], int] = lambda _: 1
     ) -> None:
         self._capacity = capacity
         self._size_of = size_of
         self._lines_in = lines_in
-        self._entries: collections.deque[_T] = collections.deque()
+        self._entries: collections.deque[T] = collections.deque()
         self._size = 0
         self._dropped_lines = 0
         self._reported_lines = 0
@@ -31,24 +29,24 @@ class LogQueue(Generic[_T]):
     def __bool__(self) -> bool:
         return bool(self._entries)
 
-    def put(self, entry: _T) -> None:
+    def put(self, entry: T) -> None:
         size = self._size_of(entry)
         self._size += size
         self._entries.append(entry)
         while self._size > self._capacity and len(self._entries) > 1:
             self.drop(self.take())
 
-    def first(self) -> _T:
+    def first(self) -> T:
         return self._entries[0]
 
-    def take(self) -> _T:
+    def take(self) -> T:
         """Remove the oldest entry and return it. Raises IndexError."""
         entry = self._entries.popleft()
         size = self._size_of(entry)
         self._size -= size
         return entry
 
-    def drop(self, entry: _T) -> None:
+    def drop(self, entry: T) -> None:
         """Count an entry that will never reach the log."""
         lines = self._lines_in(entry)
         self._dropped_lines += lines

@@ -19,7 +19,7 @@ import functools
 import logging
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from controller.api import connection, dial, epoch, messages, registration, scopes
 from controller.api.client.entries import Account, Entry
@@ -32,7 +32,6 @@ from controller.api.scopes import HostPort
 
 log = logging.getLogger(__name__)
 
-_T = TypeVar("_T")
 
 # The client waits longer than the twenty seconds after which a controller aborts a login. Logins are slow when many
 # clients log in at once. With a shorter timeout, each would add to the load by retrying at the next controller.
@@ -141,16 +140,16 @@ class Client:
     async def __aexit__(self, *_: object) -> None:
         await self.close()
 
-    async def call(
+    async def call[T](
         self,
         type: str,
         version: int,
         request: str,
         params: Any = None,
-        kind: type[_T] = Nothing,  # type: ignore[assignment]
+        kind: type[T] = Nothing,  # type: ignore[assignment]
         *,
         deadline_seconds: float = 30,
-    ) -> _T:
+    ) -> T:
         """Send one request, and return its result as `kind`. If the connection has already ended, log in again first.
 
         Raises RequestFailed, and the errors of `reconnect`. After ConnectionEnded or TooLate, the request may have

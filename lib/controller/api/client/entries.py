@@ -6,7 +6,7 @@ version or another program may need them.
 
 from __future__ import annotations
 
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 import yaml
@@ -18,8 +18,6 @@ from controller.api.scopes import Scope
 from dbaccessor.epoch import Epoch
 from dbaccessor.support import decoding
 from dbaccessor.support.text import yaml_text
-
-_T = TypeVar("_T", bound=msgspec.Struct)
 
 _MAX_ENDPOINTS = 100
 _NO_EPOCH = Epoch(0, "")
@@ -48,18 +46,18 @@ class Account(msgspec.Struct, frozen=True, rename="kebab", omit_defaults=True):
     extra: dict[str, Any] = {}
 
 
-class Content(msgspec.Struct, Generic[_T], frozen=True):
+class Content[T: msgspec.Struct](msgspec.Struct, frozen=True):
     """The content of one file: an Entry or an Account for each controller, by the controller's name.
 
     `current` is the controller that commands use by default. Only controllers.yaml has it.
     """
 
-    entries: dict[str, _T] = {}
+    entries: dict[str, T] = {}
     current: str = ""
     extra: dict[str, Any] = {}
 
 
-def parse(text: str, kind: type[_T]) -> Content[_T]:
+def parse[T: msgspec.Struct](text: str, kind: type[T]) -> Content[T]:
     """Parse the text of a file, which may be empty. Raises BadStore."""
     try:
         document = yaml_text.load(text)
@@ -76,7 +74,7 @@ def parse(text: str, kind: type[_T]) -> Content[_T]:
     return Content(entries, current if isinstance(current, str) else "", top_level)
 
 
-def _parse_entry(name: object, value: object, kind: type[_T]) -> _T:
+def _parse_entry[T: msgspec.Struct](name: object, value: object, kind: type[T]) -> T:
     if not isinstance(name, str) or not isinstance(value, dict):
         raise BadStore(f"the entry for controller {name!r} is not a mapping")
     field_names = {field.encode_name for field in msgspec.structs.fields(kind)} - {"extra"}

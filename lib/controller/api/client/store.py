@@ -15,7 +15,6 @@ import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 import filelock
 import platformdirs
@@ -43,8 +42,6 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,99}")
 _MAX_BYTES = 16 << 20
 _LOCK_SECONDS = 15.0
 _POLL_SECONDS = 0.03
-
-_T = TypeVar("_T", Entry, Account)
 
 
 class StoreError(Exception):
@@ -188,7 +185,7 @@ class Store:
             self._write(CONTROLLERS, controllers, replace(controllers, current=name))
             return controllers.current
 
-    def _read(self, name: str, kind: type[_T]) -> Content[_T]:
+    def _read[T: (Entry, Account)](self, name: str, kind: type[T]) -> Content[T]:
         path = self.directory / name
         try:
             return entries.parse(reader.read(path, _MAX_BYTES), kind)
@@ -223,5 +220,5 @@ class Store:
             path.touch(mode=0o600)
             path.write_text("[]\n")
 
-    def _write(self, name: str, before: Content[_T], after: Content[_T]) -> bool:
+    def _write[T: (Entry, Account)](self, name: str, before: Content[T], after: Content[T]) -> bool:
         return before != after and files.replace(self.directory / name, entries.render(after).encode())

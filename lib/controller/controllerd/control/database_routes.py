@@ -7,7 +7,7 @@ import contextlib
 import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -61,10 +61,6 @@ class BackupRequest(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     unlisted: bool = False
 
 
-_Request = TypeVar("_Request", SqlRequest, DatabasesRequest)
-_T = TypeVar("_T")
-
-
 class DatabaseRoutes:
     """Handles SQL and backup requests. `version` and `dqlite_version` are written into each backup's manifest."""
 
@@ -81,8 +77,8 @@ class DatabaseRoutes:
             ("POST", "/backup"): routes.with_errors(self._backup),
         }
 
-    def _handler(
-        self, kind: type[_Request], respond: Callable[[_Request, float], Coroutine[Any, Any, dict[str, Any]]]
+    def _handler[Request: (SqlRequest, DatabasesRequest)](
+        self, kind: type[Request], respond: Callable[[Request, float], Coroutine[Any, Any, dict[str, Any]]]
     ) -> unix_http.Handler:
         """Return a handler that decodes the body as `kind`, and calls `respond` with it and the deadline in seconds."""
 
@@ -188,7 +184,7 @@ async def _counters(transaction: Transaction) -> tuple[int, int]:
     return changes, version
 
 
-async def _parse(function: Callable[..., _T], sql: str, *arguments: object) -> _T:
+async def _parse[T](function: Callable[..., T], sql: str, *arguments: object) -> T:
     """Call a function that parses `sql`, without delaying the event loop, which must keep renewing the leases."""
     if len(sql) <= statements.MAX_SHORT_CHARACTERS:
         return function(sql, *arguments)

@@ -6,7 +6,7 @@ import functools
 import secrets
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -34,8 +34,6 @@ _SELECT: Final = (
     "SELECT id, time, kind, actor, text, controller_id FROM controller_event"
     " WHERE time >= :since AND :kind IN ('', kind) ORDER BY time DESC, number DESC LIMIT :limit"
 )
-
-_State = TypeVar("_State", ClusterState, ControllerState)
 
 
 class Recorder(Poller):
@@ -111,7 +109,9 @@ class Recorder(Poller):
         return ControllerState(__version__, self._code, certificates, aside)
 
 
-async def _replace_baseline(tx: Transaction, subject: str, state: _State) -> _State | None:
+async def _replace_baseline[State: (ClusterState, ControllerState)](
+    tx: Transaction, subject: str, state: State
+) -> State | None:
     """Store the state, and return the previous one."""
     previous = await tx.query("SELECT state FROM controller_event_baseline WHERE subject = ?", (subject,))
     await tx.execute(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -24,8 +23,6 @@ from dbaccessor.client.aio.namespaces import CONTROLLER
 # The maximum number of machines that one request may add, so that a typo cannot create a thousand.
 MAX_MACHINES_AT_ONCE = 100
 _DEADLINE_SECONDS = 10.0
-
-_T = TypeVar("_T")
 
 
 class Machines:
@@ -108,19 +105,19 @@ class Machines:
 
         return draft.text(await self._run(model_row.uuid, enrol, revokes=True), secret)
 
-    async def _run(
+    async def _run[T](
         self,
         model: str,
-        fn: Callable[[Transaction], Awaitable[_T]],
+        fn: Callable[[Transaction], Awaitable[T]],
         *,
         provisions: bool = False,
         revokes: bool = False,
-    ) -> _T:
+    ) -> T:
         """Run `fn` on the model's database. It may write only if it `provisions` machines or `revokes` logins."""
         deadline = asyncio.get_running_loop().time() + _DEADLINE_SECONDS
         read_only = not (provisions or revokes)
 
-        async def attempt() -> _T:
+        async def attempt() -> T:
             model_row = await self._find(model, deadline, announce=provisions)
             database = self._models.database(model_row)
             try:

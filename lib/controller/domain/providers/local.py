@@ -13,7 +13,6 @@ import urllib.parse
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 import msgspec
 
@@ -31,7 +30,6 @@ START_SECONDS = 20.0
 STOP_SECONDS = 20.0
 LIST_SECONDS = 5.0
 
-_T = TypeVar("_T")
 
 # A change to the system's trusted CAs takes effect within this time.
 _CONTEXT_SECONDS = 60.0
@@ -208,7 +206,7 @@ def _sanitize(instance: Instance) -> Instance:
     return Instance(instance.uuid, plain(instance.id, MAX_REASON_CHARACTERS), address)
 
 
-def _decode(body: bytes, kind: type[_T]) -> _T:
+def _decode[T](body: bytes, kind: type[T]) -> T:
     try:
         return decoding.from_json(body, kind)
     except msgspec.DecodeError as error:

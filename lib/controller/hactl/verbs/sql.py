@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, ClassVar, TypeVar
+from typing import Annotated, Any, ClassVar
 
 import msgspec
 import typer
@@ -47,9 +47,6 @@ class Outcome(msgspec.Struct, frozen=True, rename="kebab"):
     rows_affected: int
     applied: bool
     schema: bool = False
-
-
-_T = TypeVar("_T")
 
 
 @dataclass
@@ -132,7 +129,7 @@ class Shell:
             "time-zone": time_zone.current(),
         }
 
-    def _ask(self, method: str, target: str, document: object, kind: type[_T], *, changes: bool = False) -> _T:
+    def _ask[T](self, method: str, target: str, document: object, kind: type[T], *, changes: bool = False) -> T:
         seconds = self.seconds + _GRACE_SECONDS
         response = control_client.ask(self.state_dir, method, target, document, seconds, changes=changes)
         return control_client.decoded(response, kind)

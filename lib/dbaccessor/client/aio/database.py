@@ -17,7 +17,7 @@ import asyncio
 import contextlib
 import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from dbaccessor import errors
 from dbaccessor.client import last_write, retry
@@ -58,8 +58,6 @@ _STREAM_MEMORY_BYTES = 1 << 20
 # After a write that could not join a shared commit, even two pending writes are grouped for this long. They are
 # probably of the same kind, and each would need its own transaction too.
 _UNSHARED_SECONDS = 1.0
-
-_T = TypeVar("_T")
 
 
 async def allow_unlisted(deadline: float) -> None:
@@ -196,14 +194,14 @@ class Database:
                 finally:
                     transaction.end()
 
-    async def run(
+    async def run[T](
         self,
-        fn: Callable[[Transaction], Awaitable[_T]],
+        fn: Callable[[Transaction], Awaitable[T]],
         *,
         read_only: bool = False,
         foreign_keys: bool = True,
         deadline_seconds: float = 10,
-    ) -> _T:
+    ) -> T:
         """Run `fn` in a transaction, and return its result once the transaction is committed and confirmed.
 
         If an attempt is known to have changed nothing, the whole transaction is retried. `fn` may therefore be called
@@ -217,20 +215,20 @@ class Database:
         with RequestMetrics(self._measured, self._connector) as request:
             return await self._run(fn, request, deadline, read_only, foreign_keys)
 
-    async def _run(
+    async def _run[T](
         self,
-        fn: Callable[[Transaction], Awaitable[_T]],
+        fn: Callable[[Transaction], Awaitable[T]],
         request: RequestMetrics,
         deadline: float,
         read_only: bool = False,
         foreign_keys: bool = True,
         *,
         has_turn: bool = False,
-    ) -> _T:
+    ) -> T:
         route = self._route(read_only, deadline)
         replayable = ReplayableTransaction(route, replays=False, read_only=read_only, foreign_keys=foreign_keys)
 
-        async def attempt() -> _T:
+        async def attempt() -> T:
             replayable.replays = False
             async with self._transact(replayable, route, request, has_turn=has_turn) as transaction:
                 return await fn(transaction)

@@ -15,7 +15,7 @@ import logging
 import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping, Sequence
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 from weakref import WeakValueDictionary
 
 from dbaccessor import errors
@@ -46,8 +46,6 @@ _LOOKUP_SQL: Final = (
 CREATING: Final = "creating"
 # A lookup waits this long beyond its deadline for the query's own error, which explains why no leader was reached.
 _EXPLANATION_SECONDS: Final = 0.05
-
-_T = TypeVar("_T")
 
 
 class Databases:
@@ -434,9 +432,9 @@ async def _inspect(tx: Transaction) -> tuple[str, frozenset[int]]:
     return incarnation, frozenset(row[0] for row in rows)
 
 
-async def _run_idempotent(
-    database: Database, fn: Callable[[Transaction], Awaitable[_T]], deadline: float, *, foreign_keys: bool = True
-) -> _T:
+async def _run_idempotent[T](
+    database: Database, fn: Callable[[Transaction], Awaitable[T]], deadline: float, *, foreign_keys: bool = True
+) -> T:
     """Run `fn` in a transaction as `Database.run` does, but retry after Indefinite too. `fn` must be idempotent."""
     return await retry.run_idempotent(
         lambda: database.run(fn, foreign_keys=foreign_keys, deadline_seconds=retry.left(deadline)), deadline

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client import instruments, retry, write_window
@@ -39,7 +38,6 @@ _ASK_SECONDS = 0.5
 # A statement may run for minutes, but if its node is not reported as leader for this long, it is frozen or partitioned.
 _LEADERLESS_SECONDS = 10.0
 
-_T = TypeVar("_T")
 
 # The pool calls this function before it opens a connection, and passes the deadline. The function raises an error if
 # the database must not be opened.
@@ -201,7 +199,7 @@ class Pool:
             if self._idle_timer is None:
                 self._idle_timer = loop.call_later(IDLE_SECONDS, self._close_expired)
 
-    async def use(self, deadline: float, action: Callable[[Connection], Awaitable[_T]]) -> _T:
+    async def use[T](self, deadline: float, action: Callable[[Connection], Awaitable[T]]) -> T:
         """Return the result of `action` on a connection. After any error except Refused, close the connection."""
         await self.enter(deadline)
         try:

@@ -9,20 +9,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
-
-_T = TypeVar("_T")
 
 
-class SharedQuery(Generic[_T]):
+class SharedQuery[T]:
     """Shares the results of `ask` on one event loop. Calls to `ask` never overlap, and it must have its own timeout."""
 
-    def __init__(self, ask: Callable[[], Awaitable[_T]]) -> None:
+    def __init__(self, ask: Callable[[], Awaitable[T]]) -> None:
         self._ask = ask
-        self._running: asyncio.Task[_T] | None = None
-        self._next: asyncio.Task[_T] | None = None
+        self._running: asyncio.Task[T] | None = None
+        self._next: asyncio.Task[T] | None = None
 
-    async def answer(self) -> _T:
+    async def answer(self) -> T:
         """Return the result of a query that starts after this call. Raises whatever `ask` raises."""
         if self._next is None:
             self._next = asyncio.create_task(self._run_after(self._running))
@@ -38,7 +35,7 @@ class SharedQuery(Generic[_T]):
             if query is not None:
                 query.cancel()
 
-    async def _run_after(self, previous: asyncio.Task[_T] | None) -> _T:
+    async def _run_after(self, previous: asyncio.Task[T] | None) -> T:
         if previous is not None:
             await asyncio.wait({previous})
         self._running = self._next

@@ -12,7 +12,7 @@ import functools
 import json
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Literal, Protocol, TypeVar
+from typing import Any, Final, Literal, Protocol
 
 from dbaccessor import errors
 from dbaccessor.client import retry
@@ -22,8 +22,6 @@ from dbaccessor.client.aio.changelog import Triggers
 from dbaccessor.client.aio.transaction import Transaction
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.rows import Rows
-
-_T = TypeVar("_T")
 
 _POLL_SECONDS: Final = 0.05
 _POLL_ENTRIES: Final = 1000
@@ -51,7 +49,7 @@ class _Database(Protocol):
     """The subset of `Database` that a watch uses."""
 
     async def read(self, sql: str, params: Parameters = (), *, deadline_seconds: float) -> Rows: ...
-    async def run(self, fn: Callable[[Transaction], Awaitable[_T]], *, deadline_seconds: float) -> _T: ...
+    async def run[T](self, fn: Callable[[Transaction], Awaitable[T]], *, deadline_seconds: float) -> T: ...
 
 
 class Watch:

@@ -19,7 +19,7 @@ blocking sockets.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Generic, NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from dbaccessor import errors
 from dbaccessor.client.connectors import Connector
@@ -44,9 +44,6 @@ class Poll(Protocol):
         """Send the voters their requests."""
 
 
-_P = TypeVar("_P", bound=Poll)
-
-
 class KnownLeader(NamedTuple):
     """What an AsyncLeaderCheck has learned under one `Connector.identity`. Immutable, so other threads can read it."""
 
@@ -61,7 +58,7 @@ class KnownLeader(NamedTuple):
         return self.term if applies and len(self.voters) >= MIN_VOTERS else 0
 
 
-class LeaderCheck(Generic[_P]):
+class LeaderCheck[P: Poll]:
     """Confirms reads with a majority of the voters.
 
     A driver implements the first four methods. `on_round` is called for each read with "beside" (confirmed
@@ -75,10 +72,10 @@ class LeaderCheck(Generic[_P]):
     def now(self) -> float:
         raise NotImplementedError
 
-    def start_voter_poll(self, connection: BaseConnection) -> _P | None:
+    def start_voter_poll(self, connection: BaseConnection) -> P | None:
         raise NotImplementedError
 
-    async def collect(self, round_: _P, voters: frozenset[str]) -> set[str]:
+    async def collect(self, round_: P, voters: frozenset[str]) -> set[str]:
         """Return the voters whose answers confirm the read."""
         raise NotImplementedError
 
@@ -110,14 +107,14 @@ class LeaderCheck(Generic[_P]):
             await self.confirm_read(connection, members, deadline=min(deadline, self.now() + wait_seconds))
         return outcome
 
-    async def is_confirmed(self, round_: _P | None, connection: BaseConnection, members: tuple[Member, ...]) -> bool:
+    async def is_confirmed(self, round_: P | None, connection: BaseConnection, members: tuple[Member, ...]) -> bool:
         """Return whether the round confirms the read that returned `members`. If not, call `confirm_read` next."""
         confirmed = await self._is_majority(round_, connection, members)
         if confirmed:
             self._on_round("beside")
         return confirmed
 
-    async def _is_majority(self, round_: _P | None, connection: BaseConnection, members: tuple[Member, ...]) -> bool:
+    async def _is_majority(self, round_: P | None, connection: BaseConnection, members: tuple[Member, ...]) -> bool:
         voters = voters_among(members)
         confirmed_by = set() if round_ is None else await self.collect(round_, voters)
         if (

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Concatenate, Final, Generic, ParamSpec, TypeVar
+from typing import Concatenate, Final
 
 from dbaccessor import errors
 from dbaccessor.client import stalls
@@ -30,20 +30,16 @@ MAX_LOSSES: Final = 2
 _MARK_FAILS: Final = (errors.ERROR, errors.FULL, errors.CONSTRAINT | 5 << 8)  # The last is a NOT NULL constraint.
 _LOST: Final = (errors.NotReady, errors.NotLeader)
 
-_C = TypeVar("_C", bound=BaseConnection)
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
-
-class ReplayableTransaction(Generic[_C]):
+class ReplayableTransaction[C: BaseConnection]:
     """A transaction on the leader: its connection, its journal and its mark. After `release`, it can `begin` again.
 
     Without `replays`, a lost transaction raises NotReady, and the caller reruns its own code unless `retries_exhausted`
     is set.
     """
 
-    def __init__(self, route: Route[_C], *, replays: bool, read_only: bool = False, foreign_keys: bool = True) -> None:
-        self.connection: _C | None = None
+    def __init__(self, route: Route[C], *, replays: bool, read_only: bool = False, foreign_keys: bool = True) -> None:
+        self.connection: C | None = None
         self.replays = replays
         self.has_skipped_mark = False  # Whether the statement in `commit_shared` changed nothing.
         self._route = route
@@ -71,7 +67,7 @@ class ReplayableTransaction(Generic[_C]):
         """Return whether the transaction runs on the replica, and should remain there for a batch of this size."""
         return False
 
-    async def begin(self, deadline: float) -> _C:
+    async def begin(self, deadline: float) -> C:
         """Make one attempt to begin the transaction on the leader."""
         connection = await self._begin(deadline)
         self._journal = Journal()
@@ -109,7 +105,7 @@ class ReplayableTransaction(Generic[_C]):
         self._group_has_changed_rows |= any(isinstance(item, Result) and item.rows_affected for item in outcomes)
         return outcomes
 
-    async def run_first(self, connection: _C, call: Call, wait_seconds: float) -> Outcome:
+    async def run_first(self, connection: C, call: Call, wait_seconds: float) -> Outcome:
         """Run and confirm the first statement. After a Refused, the caller must check that the transaction is open."""
         self._record_statement_kind(call)
         outcome = await self._leader_check.run(
@@ -137,7 +133,7 @@ class ReplayableTransaction(Generic[_C]):
 
     async def commit_shared(
         self,
-        connection: _C,
+        connection: C,
         call: Call,
         *,
         deadline: float,
@@ -176,7 +172,7 @@ class ReplayableTransaction(Generic[_C]):
         self.release()
         return None if counts is None else sharing.read_result(call.statement, counts)
 
-    async def _confirm_unchanged(self, connection: _C, counts: wire.Result) -> wire.Result:
+    async def _confirm_unchanged(self, connection: C, counts: wire.Result) -> wire.Result:
         self.has_skipped_mark = True
         try:
             return await sharing.confirm_unchanged(self._route, connection, counts)
@@ -185,7 +181,7 @@ class ReplayableTransaction(Generic[_C]):
             raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
 
     async def _commit_shared(
-        self, connection: _C, call: Call, mark: Mark, seconds: float, limit_seconds: float
+        self, connection: C, call: Call, mark: Mark, seconds: float, limit_seconds: float
     ) -> wire.Result | None:
         try:
             return await sharing.commit(connection, call, mark, seconds, limit_seconds)
@@ -200,9 +196,9 @@ class ReplayableTransaction(Generic[_C]):
             self.release(close=error.code & 0xFF != errors.BUSY)
             raise self._route.lock_error(f"{NO_LOCK}: {error}", code=error.code) from error
 
-    async def run_with_replay(
-        self, step: Callable[Concatenate[_C, _P], Awaitable[_T]], *arguments: _P.args, **keywords: _P.kwargs
-    ) -> _T:
+    async def run_with_replay[**P, T](
+        self, step: Callable[Concatenate[C, P], Awaitable[T]], *arguments: P.args, **keywords: P.kwargs
+    ) -> T:
         """Call `step` with the connection. If the transaction is lost meanwhile, replay it, and repeat the step."""
         losses = 0
         while True:
@@ -235,7 +231,7 @@ class ReplayableTransaction(Generic[_C]):
             self._latest_sql = call.sql
             self.connection.slow_log.note_latest(call.sql)
 
-    async def _begin(self, deadline: float) -> _C:
+    async def _begin(self, deadline: float) -> C:
         connection = await self._route.acquire(deadline)
         try:
             await self._apply_settings(connection, deadline)
@@ -259,14 +255,14 @@ class ReplayableTransaction(Generic[_C]):
         self._route.keep_alive(connection)
         return connection
 
-    async def _lock(self, connection: _C, deadline: float) -> None:
+    async def _lock(self, connection: C, deadline: float) -> None:
         await marking.lock(self._route, connection, deadline)
 
-    async def _apply_settings(self, connection: _C, deadline: float) -> None:
+    async def _apply_settings(self, connection: C, deadline: float) -> None:
         await connection.reset_settings(deadline_seconds=self._leader_check.seconds_left(deadline))
         await connection.set_foreign_keys(self.foreign_keys, deadline_seconds=self._leader_check.seconds_left(deadline))
 
-    async def _run(self, connection: _C, call: Call) -> Outcome:
+    async def _run(self, connection: C, call: Call) -> Outcome:
         try:
             return await connection.run(
                 call, deadline_seconds=self._leader_check.seconds_left(self._route.statement_deadline())
@@ -276,14 +272,14 @@ class ReplayableTransaction(Generic[_C]):
                 return error
             raise
 
-    async def _run_series(self, connection: _C, calls: Sequence[Call]) -> list[Result]:
+    async def _run_series(self, connection: C, calls: Sequence[Call]) -> list[Result]:
         return await series.run(connection, calls, self._leader_check.seconds_left(self._route.statement_deadline()))
 
-    async def _is_still_open(self, connection: _C) -> bool:
+    async def _is_still_open(self, connection: C) -> bool:
         seconds = self._leader_check.seconds_left(self._route.wait_deadline())
         return connection.usable and await connection.is_in_transaction(deadline_seconds=seconds)
 
-    async def _commit(self, connection: _C) -> None:
+    async def _commit(self, connection: C) -> None:
         deadline = self._route.wait_deadline()
         mark = Mark(connection.anchor) if self._wrote and connection.anchor is not None else None
         try:
@@ -308,7 +304,7 @@ class ReplayableTransaction(Generic[_C]):
             if mark is None or await self._resolve(connection, mark, error) is None:
                 raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
 
-    async def _prepare_mark(self, connection: _C, mark: Mark, deadline: float) -> str:
+    async def _prepare_mark(self, connection: C, mark: Mark, deadline: float) -> str:
         """Return the mark's SQL. The leader may skip the mark only if the transaction's outcomes are confirmed.
 
         A group that has changed rows needs no confirmation, because its mark changes a page, which requires a majority.
@@ -318,10 +314,10 @@ class ReplayableTransaction(Generic[_C]):
             await self._leader_check.confirm(connection, deadline=deadline)
         return mark.insert(if_changed=may_skip)
 
-    async def _commit_with(self, connection: _C, mark_sql: str, deadline_seconds: float) -> None:
+    async def _commit_with(self, connection: C, mark_sql: str, deadline_seconds: float) -> None:
         await marking.commit_with(connection, mark_sql, deadline_seconds)
 
-    async def _resolve(self, lost_connection: _C, mark: Mark, doubt: errors.Indefinite) -> wire.Result | None:
+    async def _resolve(self, lost_connection: C, mark: Mark, doubt: errors.Indefinite) -> wire.Result | None:
         self.release(close=True)
         counts = await marking.resolve(self._route, mark, lost_connection.caller_identity, doubt)
         self._lost_commits += counts is None
@@ -356,7 +352,7 @@ class ReplayableTransaction(Generic[_C]):
             self.release(close=True)
             raise
 
-    async def _run_again(self, connection: _C, call: Call) -> Outcome:
+    async def _run_again(self, connection: C, call: Call) -> Outcome:
         if not isinstance(call, series.Joined):
             return await self._run(connection, call)
         calls = list(map(series.call_of, call.writes)) if self.stays_on_replica(len(call.writes)) else [call]
@@ -366,7 +362,7 @@ class ReplayableTransaction(Generic[_C]):
         changed = [result for result in results if result.rows_affected]
         return Result(changed[-1].last_insert_id if changed else None, sum(result.rows_affected for result in changed))
 
-    def _prepare_replay(self, connection: _C) -> None:
+    def _prepare_replay(self, connection: C) -> None:
         """A hook for subclasses, called once a replay has acquired the write lock."""
 
 

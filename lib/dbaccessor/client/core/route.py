@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.core.leader_check import LeaderCheck
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 
-_C = TypeVar("_C", bound=BaseConnection)
 
-
-class Route(Protocol[_C]):
+class Route[C: BaseConnection](Protocol):
     """Provides connections to the leader for one database. Deadlines use the clock of `leader_check.now`."""
 
     lock_error: type[errors.NotReady]
@@ -30,11 +28,11 @@ class Route(Protocol[_C]):
     def retries(self) -> retry.Retries:
         """Return a loop that retries after `errors.LATER` until `wait_deadline`."""
 
-    async def acquire(self, deadline: float) -> _C:
+    async def acquire(self, deadline: float) -> C:
         """Return a connection to the leader, which the caller must `release`."""
 
-    def keep_alive(self, connection: _C) -> None:
+    def keep_alive(self, connection: C) -> None:
         """Keep alive the transaction that has just begun on `connection`."""
 
-    def release(self, connection: _C) -> None:
+    def release(self, connection: C) -> None:
         """Take back a connection that is closed or has no open transaction."""

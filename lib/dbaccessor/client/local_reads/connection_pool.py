@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from dbaccessor.client.local_reads import forks, shared_state
 from dbaccessor.client.local_reads.queries import Definitions
@@ -19,16 +19,15 @@ _MAX_IDLE: Final = 16
 # A query can reuse a connection only if all of these match: the client (which identifies one offered replica), the
 # database, the program's own functions, and the frameworks whose functions are loaded.
 _Key = tuple[ReplicaClient, str, Definitions, tuple[str, ...]]
-_C = TypeVar("_C", bound=forks.Connection)
 
 
-class PooledConnection(NamedTuple, Generic[_C]):
+class PooledConnection[C: forks.Connection](NamedTuple):
     """A connection, with the information that the pool needs to reuse it.
 
     `verified_stamp` is the stamp that the file had when the applier last confirmed it, and None before the first time.
     """
 
-    connection: _C
+    connection: C
     key: _Key
     replica_client: ReplicaClient
     database: str
@@ -36,19 +35,19 @@ class PooledConnection(NamedTuple, Generic[_C]):
     verified_stamp: Stamp | None = None
 
 
-class ConnectionPool(Generic[_C]):
+class ConnectionPool[C: forks.Connection]:
     """A thread-safe pool of idle connections. If none matches, it calls `open_connection` instead of waiting."""
 
-    def __init__(self, open_connection: Callable[[Path, Definitions], _C]) -> None:
+    def __init__(self, open_connection: Callable[[Path, Definitions], C]) -> None:
         self._open_connection = open_connection
-        self._idle: list[PooledConnection[_C]] = []  # The most recently used comes first.
+        self._idle: list[PooledConnection[C]] = []  # The most recently used comes first.
         # The lock is reentrant, because the garbage collector may end a result, and so call `release`, at any moment.
         self._lock = threading.RLock()
         forks.WATCH.pools.add(self)
 
     def acquire(
         self, replica_client: ReplicaClient, database: str, definitions: Definitions
-    ) -> PooledConnection[_C] | None:
+    ) -> PooledConnection[C] | None:
         """Return a connection for one query, or None if the files cannot be trusted. Raises sqlite3.Error."""
         key = (replica_client, database, definitions, udf_loader.wanted())
         with self._lock:
@@ -65,7 +64,7 @@ class ConnectionPool(Generic[_C]):
             if verified is None:
                 pooled.connection.close()
 
-    def release(self, pooled: PooledConnection[_C]) -> None:
+    def release(self, pooled: PooledConnection[C]) -> None:
         """Take a connection back after its query has ended."""
         with self._lock:
             if pooled.replica_client.is_closed:  # No later query can have this connection's key.
@@ -83,13 +82,13 @@ class ConnectionPool(Generic[_C]):
     def idle_connections(self) -> list[forks.Connection]:
         return [pooled.connection for pooled in self._idle.copy()]
 
-    def _find_idle(self, key: _Key) -> PooledConnection[_C] | None:
+    def _find_idle(self, key: _Key) -> PooledConnection[C] | None:
         for pooled in self._idle:
             if pooled.key == key:
                 return pooled
         return None
 
-    def _open(self, key: _Key) -> PooledConnection[_C]:
+    def _open(self, key: _Key) -> PooledConnection[C]:
         replica_client, database, definitions, _ = key
         path = shared_state.file_of(replica_client.folder, database)
         with forks.WATCH.opening_connection():
@@ -100,7 +99,7 @@ class ConnectionPool(Generic[_C]):
         )
 
 
-def _verify_files(pooled: PooledConnection[_C]) -> PooledConnection[_C] | None:
+def _verify_files[C: forks.Connection](pooled: PooledConnection[C]) -> PooledConnection[C] | None:
     """Return the connection with its current stamp, or None if another program may have changed its files.
 
     A checkpoint changes the stamp too, so this asks the applier whether it made the change itself.

@@ -12,7 +12,7 @@ import sqlite3
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.client.aio.namespaces import CONTROLLER
@@ -47,8 +47,6 @@ _PRIMARY_CODE_MASK: Final = 0xFF  # An extended result code has its primary code
 _EXISTENCE_SECONDS: Final = 3.0
 # A query may have to notice another incarnation, and then confirm it, before it can run.
 _MAX_ATTEMPTS: Final = 3
-
-_C = TypeVar("_C", bound=forks.Connection)
 
 
 class LocalReader:
@@ -85,7 +83,7 @@ class LocalReader:
         self._attachment.used_at = time.monotonic()
         return self._attachment.replica_client()
 
-    def add_pool(self, open_connection: Callable[[Path, Definitions], _C]) -> ConnectionPool[_C]:
+    def add_pool[C: forks.Connection](self, open_connection: Callable[[Path, Definitions], C]) -> ConnectionPool[C]:
         """Return a new pool, whose idle connections close when this process detaches."""
         pool = ConnectionPool(open_connection)
         self._pools.append(pool)

@@ -13,7 +13,6 @@ import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from concurrent.futures import CancelledError, Future
-from typing import TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client import write_window
@@ -42,7 +41,6 @@ _HOW_TO_CREATE = (
     "check the name. Only a member can create a database, so add it to --database on one `dbaccessor serve` and restart"
     " that member, or pass a member's `address` to connect()"
 )
-_T = TypeVar("_T")
 
 
 class Client:
@@ -112,21 +110,21 @@ class Client:
             except errors.NoDatabase:
                 raise errors.NoDatabase(f"there is no database {database!r}: {_HOW_TO_CREATE}") from None
 
-    def submit(self, work: Callable[[], Awaitable[_T]]) -> Future[_T]:
+    def submit[T](self, work: Callable[[], Awaitable[T]]) -> Future[T]:
         """Run `work` on the client's event loop. It must have a deadline."""
 
-        async def run() -> _T:
+        async def run() -> T:
             return await work()
 
         with self._submitting:
             self.require_open()
             return asyncio.run_coroutine_threadsafe(run(), self._loop)
 
-    def call(self, work: Callable[[], Awaitable[_T]]) -> _T:
+    def call[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Call `submit`, and wait for the result."""
         return shield.run(lambda: self._call(work))
 
-    def _call(self, work: Callable[[], Awaitable[_T]]) -> _T:
+    def _call[T](self, work: Callable[[], Awaitable[T]]) -> T:
         try:
             return loop_thread.result(self.submit(work))
         except CancelledError:

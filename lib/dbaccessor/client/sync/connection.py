@@ -8,7 +8,7 @@ import struct
 import threading
 import time
 from collections.abc import Callable
-from typing import IO, TypeVar
+from typing import IO
 
 from dbaccessor.client.aio import pool
 from dbaccessor.client.core.blocking import run_blocking as run_blocking
@@ -25,8 +25,6 @@ _DEFAULT_SECONDS = 10.0
 # The type codes of the Dump request and its response.
 _DUMP = 15
 _FILES = 9
-
-_T = TypeVar("_T")
 
 
 def _heartbeat(idle_limit_seconds: float) -> bytes:

@@ -11,11 +11,8 @@ import os
 import sys
 import threading
 from concurrent.futures import Future
-from typing import TypeVar
 
 from dbaccessor.support import background_logs
-
-_T = TypeVar("_T")
 
 
 class LoopThread:
@@ -49,7 +46,7 @@ class LoopThread:
             self._ended.set_result(None)
 
 
-def result(future: Future[_T]) -> _T:
+def result[T](future: Future[T]) -> T:
     """Wait for a future that a loop's thread completes. Without a running timer, gevent would report a deadlock."""
     if not _is_under_gevent():
         return future.result()

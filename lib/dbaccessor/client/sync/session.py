@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any
 
 from dbaccessor import errors
 from dbaccessor.client import last_write, stalls
@@ -33,9 +33,6 @@ from dbaccessor.sql.statements import Kind, Statement
 _INTERRUPTED = "an exception interrupted one of its statements"
 # The leader's proxy assumes that every COMMIT releases the write lock. This empty statement tells it otherwise.
 _STILL_LOCKS = wire.Request(wire.RequestType.EXEC_SQL, (0, ""), header_flag=wire.LOCKS)
-
-_T = TypeVar("_T")
-_Arguments = TypeVarTuple("_Arguments")
 
 
 class Session:
@@ -100,7 +97,7 @@ class Session:
             self.transaction.failure = _INTERRUPTED
         self._clean_up()
 
-    def _guarded(self, step: Callable[[*_Arguments], _T], *arguments: *_Arguments) -> _T:
+    def _guarded[*Arguments, T](self, step: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
         """Run `step`, and release the write lock unless the transaction is still open.
 
         A signal handler may also raise during the cleanup, so the cleanup runs a second time, and again before the next
@@ -231,7 +228,9 @@ class Session:
             return []
         return self._continue_with(transaction.replayable.run_series, calls)
 
-    def _continue_with(self, step: Callable[[*_Arguments], Coroutine[Any, Any, _T]], *arguments: *_Arguments) -> _T:
+    def _continue_with[*Arguments, T](
+        self, step: Callable[[*Arguments], Coroutine[Any, Any, T]], *arguments: *Arguments
+    ) -> T:
         """Run a step of the transaction that holds the write lock. Any exception ends the transaction."""
         transaction = self.transaction
         transaction.check_alive()

@@ -10,11 +10,8 @@ import _thread
 import sys
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from dbaccessor.support import background_logs, interruptions
-
-_T = TypeVar("_T")
 
 
 def start(work: Callable[[], None]) -> bool:
@@ -29,9 +26,9 @@ def start(work: Callable[[], None]) -> bool:
     return True
 
 
-def run(work: Callable[[], _T]) -> _T:
+def run[T](work: Callable[[], T]) -> T:
     """Return the result of `work`, or raise its error. It needs a deadline, as it outlives an interrupted caller."""
-    results: list[_T] = []
+    results: list[T] = []
     failures: list[BaseException] = []
     running = threading.Lock()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from dbaccessor import errors
 from dbaccessor.client.sync import session as sync_session
@@ -15,8 +14,6 @@ from dbaccessor.dbapi.transactions import Session
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import statements
 from dbaccessor.sql.statements import Kind, Statement
-
-_T = TypeVar("_T")
 
 
 class Sqlite3Rules(Rules):
@@ -32,7 +29,7 @@ class Sqlite3Rules(Rules):
         session.policy = self.policy
         super().__init__(session)
 
-    def run_call(self, sql: str, run: Callable[[], _T], prepare: Callable[[str], Prepared | Result] | None) -> _T:
+    def run_call[T](self, sql: str, run: Callable[[], T], prepare: Callable[[str], Prepared | Result] | None) -> T:
         """Call `run` in the transaction that sqlite3 would begin for `sql`, or in none if there is no `prepare`.
 
         sqlite3 begins it before it binds any value, but only for SQL that compiles.
@@ -115,7 +112,7 @@ class Sqlite3Rules(Rules):
         is_implicit = self.autocommit == LEGACY_TRANSACTION_CONTROL and self.level is not None
         return is_implicit and not self.session.transaction.is_open and CHANGES_ROWS.match(sql) is not None
 
-    def _run_in_new_transaction(self, statement: Statement, run: Callable[[], _T]) -> _T:
+    def _run_in_new_transaction[T](self, statement: Statement, run: Callable[[], T]) -> T:
         self._begin(f"BEGIN {self.level}")
         try:
             return run()

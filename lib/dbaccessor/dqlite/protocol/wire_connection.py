@@ -8,7 +8,7 @@ Indefinite if it could.
 from __future__ import annotations
 
 import time
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
@@ -24,8 +24,6 @@ _ROWS_YIELDED = "rows yielded"
 
 # A statement that has run this long may have brought down the leader. Waiting for the write lock takes at most 1 s.
 SLOW_STATEMENT_SECONDS = 1.5
-
-_R = TypeVar("_R", bound=wire.Response)
 
 
 class WireConnection:
@@ -92,16 +90,16 @@ class WireConnection:
         """
         return _Conversation(self, changes, deadline_seconds, is_statement)
 
-    async def ask(
-        self, request: wire.Request, expected: type[_R], deadline_seconds: float | None, *, changes: bool = False
-    ) -> _R:
+    async def ask[R: wire.Response](
+        self, request: wire.Request, expected: type[R], deadline_seconds: float | None, *, changes: bool = False
+    ) -> R:
         """Reserve the connection, send one request and return its response. Raises DbAccessorError."""
         data = encode(request)
         async with self.conversation(deadline_seconds, changes=changes):
             self.send(data)
             return self.expect(await self.receive(), expected, changes=changes)
 
-    def expect(self, response: wire.Response, expected: type[_R], *, changes: bool) -> _R:
+    def expect[R: wire.Response](self, response: wire.Response, expected: type[R], *, changes: bool) -> R:
         """Return the response if it is of the `expected` type. Otherwise raises the node's error, or ProtocolError.
 
         Closes the connection if the error leaves the connection in an unknown state.

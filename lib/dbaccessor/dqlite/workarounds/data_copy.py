@@ -25,7 +25,7 @@ import os
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO
 
 from dbaccessor.dqlite.raft import file_format, snapshot_file
 from dbaccessor.dqlite.raft.file_format import Listing
@@ -38,8 +38,6 @@ _PART_BYTES = 1 << 20
 _PART_SECONDS = 15.0
 # A running node may rename its segments while we read them. Then we read them again, at most this many times.
 _ATTEMPTS = 20
-
-_T = TypeVar("_T")
 
 
 def copy(directory: Path, into: Path) -> None:
@@ -166,7 +164,7 @@ def _parse_size(text: str) -> int:
     return int(text)
 
 
-async def _read_with_timeout(reading: Awaitable[_T]) -> _T:
+async def _read_with_timeout[T](reading: Awaitable[T]) -> T:
     try:
         async with asyncio.timeout(_PART_SECONDS):
             return await reading

@@ -11,10 +11,8 @@ import operator
 import re
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
-from typing import Final, TypeVar
+from typing import Final
 from zoneinfo import ZoneInfo
-
-_T = TypeVar("_T")
 
 _MAX_TEXT_LENGTH: Final = 64
 _CLOCK: Final = r"(\d+):(\d+):(\d+)(?:\.(\d*))?"
@@ -29,10 +27,10 @@ _ZONE_WITH_OFFSET: Final = re.compile(r"(.{0,64})([+-])(\d\d|\d\d?:\d\d?)")
 _MICROSECOND: Final = timedelta(microseconds=1)
 
 
-class _Choices(dict[str, _T]):
+class _Choices[T](dict[str, T]):
     """The valid values of a function's first argument."""
 
-    def __missing__(self, name: object) -> _T:
+    def __missing__(self, name: object) -> T:
         raise ValueError(f"the first argument must be one of {', '.join(self)}")
 
 

@@ -6,11 +6,9 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import CancelledError, Future
-from typing import Any, TypeVar
+from typing import Any
 
 from dbaccessor.support import exits, optional_tasks
-
-_T = TypeVar("_T")
 
 
 class ProxyThread:
@@ -50,12 +48,12 @@ class ProxyThread:
         await asyncio.to_thread(self._thread.join, 5)
         self.loop.close()
 
-    async def call(self, work: Coroutine[Any, Any, _T]) -> _T:
+    async def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run `work` on the thread, and return its result. Call this on another event loop."""
-        future: Future[_T] = asyncio.run_coroutine_threadsafe(work, self.loop)
+        future: Future[T] = asyncio.run_coroutine_threadsafe(work, self.loop)
         return await asyncio.wrap_future(future)
 
-    def wait_for(self, work: Coroutine[Any, Any, _T], limit_seconds: float) -> _T:
+    def wait_for[T](self, work: Coroutine[Any, Any, T], limit_seconds: float) -> T:
         """Run `work` on the thread, and return its result. Blocks. Raises TimeoutError or ConnectionAbortedError."""
         try:
             future = asyncio.run_coroutine_threadsafe(work, self.loop)

@@ -15,7 +15,6 @@ import re
 import secrets
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TypeVar
 
 from cryptography import exceptions, x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -32,7 +31,6 @@ AUTHORITY_RENEWAL = 2 * LEAF_LIFETIME
 _BACKDATED = datetime.timedelta(days=1)
 # RFC 2606 reserves this domain, so no real host is in it.
 _NOWHERE = "invalid"
-_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 _HOST = re.compile(r"[\w+.-]+://([^/:]+)")
 
 
@@ -180,7 +178,7 @@ def new_application_credential(now: datetime.datetime) -> ApplicationCredential:
     return ApplicationCredential(key_pem(key), pem(certificate), authority.certificate)
 
 
-def extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extension | None:
+def extension[Extension: x509.ExtensionType](certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
     try:
         return certificate.extensions.get_extension_for_class(kind).value
     except x509.ExtensionNotFound:

@@ -11,7 +11,7 @@ import ssl
 import urllib.parse
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -23,7 +23,6 @@ from dbaccessor.support.sanitize import MAX_REASON_CHARACTERS, plain
 
 REQUEST_SECONDS = 30.0
 
-_T = TypeVar("_T")
 _WAIT_SECONDS: Final = 10  # How long one request waits for an operation.
 _MAX_RESPONSE_BYTES: Final = 32 << 20
 
@@ -62,7 +61,7 @@ class Rest:
         self.url = f"https://{self._server}"
         self.project = settings.project
 
-    async def get(self, path: str, kind: type[_T]) -> _T:
+    async def get[T](self, path: str, kind: type[T]) -> T:
         _, body = await self._exchange("GET", path)
         return self._parse_response(body, kind)
 
@@ -97,7 +96,7 @@ class Rest:
             # LXD may report a wait timeout as an error, so fetch the operation to see whether it really failed.
             return await self.get(path, Operation)
 
-    def _parse_response(self, body: bytes, kind: type[_T]) -> _T:
+    def _parse_response[T](self, body: bytes, kind: type[T]) -> T:
         try:
             response = decoding.from_json(body, _Response)
             if response.type != "error":
