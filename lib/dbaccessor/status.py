@@ -29,7 +29,7 @@ NEARLY_FULL_PERCENT = 80
 
 Health = Literal["healthy", "degraded", "no-quorum", "down"]
 # The reason for a graceful shutdown. "stop" is any other SIGTERM, which may or may not be followed by a restart.
-Absence = Literal["restart", "hold", "stop"]
+type Absence = Literal["restart", "hold", "stop"]
 
 
 class Wait(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):

@@ -98,7 +98,7 @@ class Missing:
     database: str
 
 
-Decision = Record | Duplicate | Uncertain | Missing
+type Decision = Record | Duplicate | Uncertain | Missing
 
 
 def parse(bag: Mapping[str, str], *, relation: int, name: str, model: str, granted: Granted) -> Requester:

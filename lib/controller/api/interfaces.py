@@ -23,7 +23,7 @@ from typing import Literal, NamedTuple
 
 from controller.api import scopes
 
-Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+type Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 InterfaceAddress = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
 # The names of the bridges that LXD, Incus, LXC, Docker, Podman, libvirt, multipass and the CNI plugins create, and of

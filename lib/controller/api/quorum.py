@@ -12,7 +12,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.status import Status
 
-AskStatus = Callable[[], Awaitable[Status]]
+type AskStatus = Callable[[], Awaitable[Status]]
 
 # A query waits this long for a new leader even if the status reports no quorum, unless the controller has also stopped
 # serving. Most elections end within this time. If one takes longer, for example on a slow network, the query fails

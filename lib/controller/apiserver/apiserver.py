@@ -47,7 +47,7 @@ _REGISTRATION_SECONDS: Final = 24 * 3600
 _POLL_SECONDS: Final = 1.0
 _CONF_SECONDS: Final = 0.25
 
-Conf = Callable[[], ControllerConf | None]
+type Conf = Callable[[], ControllerConf | None]
 
 
 class ClientDetails(msgspec.Struct, frozen=True, rename="kebab"):

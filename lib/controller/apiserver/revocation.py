@@ -35,7 +35,7 @@ _TIMEOUT_SECONDS = 3.0
 _MAX_CHANGED_MODELS = 8
 
 # Returns the identity that the login of a session would give now, or None if it would fail.
-_IdentityLookup = Callable[[Session], Identity | None]
+type _IdentityLookup = Callable[[Session], Identity | None]
 
 
 async def watch_membership(domain: Domain, sessions: set[Session]) -> None:

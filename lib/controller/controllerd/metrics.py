@@ -16,7 +16,7 @@ from prometheus_client.metrics_core import HistogramMetricFamily, Metric
 from controller.scheduler.listing import JobStatus
 from dbaccessor.member.reporting.metrics import Values, counter, gauge
 
-Report = Mapping[str, Any]
+type Report = Mapping[str, Any]
 
 
 def of_jobs(jobs: Sequence[JobStatus]) -> Iterator[Metric]:

@@ -81,8 +81,8 @@ _MODEL_TABLES: Final = {
 }
 
 # Takes a database's name and a query, and returns the query's single value.
-Scalar = Callable[[str, str], str]
-Rows = Sequence[Sequence[Any]]
+type Scalar = Callable[[str, str], str]
+type Rows = Sequence[Sequence[Any]]
 # The rows of a database, by table. A table that the database lacks has no entry.
 Tables = Mapping[str, list[list[Any]]]
 

@@ -13,7 +13,7 @@ from typing import Protocol, runtime_checkable
 
 from controller.engine.manifold import Getter, Manifold, Missing, Worker
 
-Decorator = Callable[[Manifold], Manifold]
+type Decorator = Callable[[Manifold], Manifold]
 
 
 @runtime_checkable

@@ -48,7 +48,7 @@ class Getter(Protocol):
 
 # Translates a worker's error before the dependency engine handles it. If it returns None, the worker counts as finished
 # normally.
-Filter = Callable[[Exception], Exception | None]
+type Filter = Callable[[Exception], Exception | None]
 
 
 @dataclass(frozen=True)

@@ -35,7 +35,7 @@ def lend(value: object) -> Manifold:
 
 
 # A function that prepares a value, and returns it in an Offer. This Offer then runs as the manifold's worker.
-Prepare = Callable[[], Awaitable[Offer]]
+type Prepare = Callable[[], Awaitable[Offer]]
 
 
 class _Preparing:

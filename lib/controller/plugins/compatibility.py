@@ -27,7 +27,7 @@ GROUPS: Final = ("ha_controller.jobs", "ha_controller.manifolds", "ha_controller
 GROUP_REMEDY: Final = f"the valid groups are {', '.join(GROUPS)}"
 
 # The wheel, the subject of the problem, and the message for the operator.
-_Problem = tuple[Wheel, str, str]
+type _Problem = tuple[Wheel, str, str]
 
 
 def entry_points(content: bytes) -> dict[str, dict[str, str]]:

@@ -38,7 +38,7 @@ NAME: Final = "job-packages"
 _NEXT_RUNS_SHOWN: Final = 3
 
 # The entry points of one wheel: each target, by its group and its name.
-_EntryPoints = Mapping[str, Mapping[str, str]]
+type _EntryPoints = Mapping[str, Mapping[str, str]]
 
 
 class Installation:

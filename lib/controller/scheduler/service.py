@@ -25,7 +25,7 @@ from dbaccessor.client.aio.namespaces import CONTROLLER
 NAME: Final = "job-commands"
 
 # Applies a command to one job, or to one model of a job, within the given transaction.
-_Command = Callable[[Transaction, JobId, Definition], Awaitable[None]]
+type _Command = Callable[[Transaction, JobId, Definition], Awaitable[None]]
 
 
 class Jobs:

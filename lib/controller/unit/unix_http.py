@@ -32,8 +32,8 @@ CONTROL = "control.socket"
 # A handler takes the request's body and returns (status, content type, body). If the body is an iterator, it is sent in
 # chunks. If the iterator raises, the connection is closed early, so that the client can tell that the body is
 # incomplete.
-Response = tuple[int, str, bytes | Iterator[bytes]]
-Handler = Callable[[bytes], Response]
+type Response = tuple[int, str, bytes | Iterator[bytes]]
+type Handler = Callable[[bytes], Response]
 
 _MAX_BODY = 4 << 20
 _CHUNK = 1 << 18

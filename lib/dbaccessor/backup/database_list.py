@@ -25,7 +25,7 @@ from dbaccessor.dqlite.protocol.wire import Parameters
 from dbaccessor.sql import internal_tables
 
 # What a database records about itself: its incarnation (a random id), and the program version that its patches need.
-_Mark = tuple[str, int]
+type _Mark = tuple[str, int]
 
 
 def complete(files: Mapping[str, Path], new: Path) -> tuple[dict[str, Path], tuple[str, ...]]:

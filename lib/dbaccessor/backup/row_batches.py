@@ -22,7 +22,7 @@ _TEXT_ENDS: Final = tuple(bytes(WORD - length) for length in range(WORD))
 _pack_integer: Final = struct.Struct("<q").pack
 _pack_float: Final = struct.Struct("<d").pack
 
-_Row = Sequence[Any]
+type _Row = Sequence[Any]
 
 
 def encode(table: str, columns: str, rows: Iterable[_Row], max_rows: int) -> Iterator[tuple[bytes, int]]:

@@ -18,7 +18,7 @@ from dbaccessor.sql.tokens import Token
 
 _HAS_ROWID: Final = "SELECT 1 FROM pragma_table_list(?) WHERE type <> 'view' AND NOT wr"
 
-Query = Callable[[str, str], Rows]
+type Query = Callable[[str, str], Rows]
 
 
 class LastRowid(NamedTuple):

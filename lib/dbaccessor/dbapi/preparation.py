@@ -20,7 +20,7 @@ from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.support import interruptions
 
 # The statement to send, and how its text differs from the program's.
-Prepared = tuple[Statement, Sequence[Edit]]
+type Prepared = tuple[Statement, Sequence[Edit]]
 
 _VERB: Final = re.compile(r"\s*[A-Za-z]")
 

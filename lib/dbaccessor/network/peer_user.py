@@ -26,7 +26,7 @@ _REQUEST: Final = struct.Struct("=IHHII BBxxI 2s2s16s16sIQ")
 _REPLY: Final = struct.Struct("=4xH10x xB2x48x12xII")
 _ALL: Final = 2**64 - 1
 
-_Address = tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]
+type _Address = tuple[ipaddress.IPv4Address | ipaddress.IPv6Address, int]
 
 
 def is_trusted(stream: socket.socket) -> bool:

@@ -28,7 +28,7 @@ _ORIGIN_SECONDS = 2.0
 # How long to wait to learn whether a database has tables. A new cluster may take longer to find its members.
 PROBE_SECONDS = 5.0
 
-Query = Callable[..., Rows]
+type Query = Callable[..., Rows]
 
 
 class RedirectedPath:

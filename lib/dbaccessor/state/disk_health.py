@@ -38,7 +38,7 @@ _MAX_PAUSE_SECONDS = 30.0
 _OUT_OF_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 # Each request is the future for one write's result. None stops the thread.
-_Requests = queue.SimpleQueue[futures.Future[Problem | None] | None]
+type _Requests = queue.SimpleQueue[futures.Future[Problem | None] | None]
 
 
 class Disk:

@@ -47,7 +47,7 @@ class Caller:
         self._writer.close()
 
 
-Handler = Callable[[Caller], Awaitable[None]]
+type Handler = Callable[[Caller], Awaitable[None]]
 
 
 async def start(listener: socket.socket, handle: Handler) -> asyncio.Server:

@@ -58,7 +58,7 @@ class Refusal(Exception):
 
 # A function that opens a connection to one address, and trusts only the CA certificates in this agent.conf. It may
 # raise BadAgentConf, and the errors that `controller.api.dial.dial` expects from its `connect`.
-Connect = Callable[[HostPort, AgentConf], Awaitable[Connection]]
+type Connect = Callable[[HostPort, AgentConf], Awaitable[Connection]]
 
 
 @dataclass(frozen=True)

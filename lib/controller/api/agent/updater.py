@@ -28,7 +28,7 @@ from controller.api.scopes import HostPort, Purpose, Scope
 
 log = logging.getLogger(__name__)
 
-Groups = tuple[tuple[HostPort, ...], ...]
+type Groups = tuple[tuple[HostPort, ...], ...]
 
 # The retry delay after a failure that leaves the connection open: a full disk, another process's lock, or new addresses
 # that are not responding yet.

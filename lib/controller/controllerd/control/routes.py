@@ -26,7 +26,7 @@ from dbaccessor.support import decoding
 
 _DISCONNECT_POLL_SECONDS = 0.1
 
-Handlers = Mapping[tuple[str, str], Handler]
+type Handlers = Mapping[tuple[str, str], Handler]
 
 
 class Sockets:

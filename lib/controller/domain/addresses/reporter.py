@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 # How often to check that the database still has this controller's addresses, even if they have not changed.
 _CONFIRM_SECONDS = 30.0
 
-Endpoints = tuple[tuple[str, ...], int]
+type Endpoints = tuple[tuple[str, ...], int]
 
 
 def local_endpoints(conf: ControllerConf | None) -> Endpoints:

@@ -29,7 +29,7 @@ class Entry(NamedTuple):
 
 
 # The entries by the model's uuid. As long as a model's row does not change, its entry is the same object.
-Watched = Mapping[str, Entry]
+type Watched = Mapping[str, Entry]
 
 
 class ModelList:

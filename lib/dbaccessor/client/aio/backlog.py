@@ -38,7 +38,7 @@ _MAX_ATTEMPTS: Final = 3
 _PAUSE_SECONDS: Final = 5.0
 _UNANSWERED: Final = "the statement was sent with a COMMIT, but no response has arrived"
 
-_Work = ReplayableTransaction[Connection]
+type _Work = ReplayableTransaction[Connection]
 
 
 @dataclass(eq=False)

@@ -41,7 +41,7 @@ _LEADERLESS_SECONDS = 10.0
 
 # The pool calls this function before it opens a connection, and passes the deadline. The function raises an error if
 # the database must not be opened.
-Gate = Callable[[float], Awaitable[None]]
+type Gate = Callable[[float], Awaitable[None]]
 
 
 def is_lost(other_leader: str, unconfirmed_seconds: float) -> bool:

@@ -15,7 +15,7 @@ _ENTRY_BYTES: Final = 300
 # In later versions of the format, the output depends on which objects are shared.
 _MARSHAL_VERSION: Final = 2
 
-Outcome = Result | errors.Refused
+type Outcome = Result | errors.Refused
 
 
 class Entry(NamedTuple):

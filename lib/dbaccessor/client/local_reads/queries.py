@@ -22,7 +22,7 @@ from dbaccessor.sql.values import InvalidText, Value
 PART_ROWS: Final = 1000
 
 # Consecutive rows of a result. Every part but the last has PART_ROWS rows.
-Part = Sequence[tuple[Any, ...]]
+type Part = Sequence[tuple[Any, ...]]
 # The program's own SQL functions, aggregates and collations. Each item takes a connection, and defines one of them on
 # it with a method of sqlite3, such as `create_function`.
 Definitions = tuple[Callable[[Any], object], ...]

@@ -35,7 +35,7 @@ _PATIENCE_UNDER_LOCK_SECONDS: Final = 1.0
 _RETRY_SECONDS: Final = 0.002
 PAUSE_SECONDS: Final = 60.0
 
-PooledOverlay = PooledConnection[Overlay]
+type PooledOverlay = PooledConnection[Overlay]
 
 
 class NotYet(sqlite3.NotSupportedError):

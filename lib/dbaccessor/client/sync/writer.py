@@ -27,7 +27,7 @@ _RECENT_SECONDS = 0.1
 # A thread leaves the write lock queue this long before its deadline, so that the leader can report what is wrong.
 _LAST_ATTEMPT_SECONDS = 1.5
 
-_Replayable = ReplayableTransaction[SyncConnection]
+type _Replayable = ReplayableTransaction[SyncConnection]
 
 
 class Writer:

@@ -20,7 +20,7 @@ from dbaccessor import errors
 from dbaccessor.sql.rows import Rows
 from dbaccessor.support import interruptions
 
-Part = tuple[tuple[Any, ...], ...]
+type Part = tuple[tuple[Any, ...], ...]
 
 # How much of a result stays in memory, measured on the wire. The Python objects are several times larger.
 MEMORY_BYTES = 8 << 20

@@ -28,7 +28,7 @@ from dbaccessor.dqlite.protocol.wire_connection import WireConnection
 from dbaccessor.sql import result_columns
 from dbaccessor.sql.statements import Kind
 
-Requests = tuple[bytes, ...]
+type Requests = tuple[bytes, ...]
 
 
 def _requests(*statements: str) -> Requests:

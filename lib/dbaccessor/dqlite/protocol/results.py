@@ -73,4 +73,4 @@ class TypedResult(Result):
 
 
 # A callback that receives the rows of one response part.
-Sink = Callable[[tuple[tuple[Value, ...], ...]], None]
+type Sink = Callable[[tuple[tuple[Value, ...], ...]], None]

@@ -27,7 +27,7 @@ _MAX_UNCOMMITTED = 64
 # leader's disk may have been rolled back, and the node may have crashed before it recorded its last commits.
 _MAX_AFTER_A_STOP = 4
 
-Ask = Callable[[int], Awaitable[Entry | None]]
+type Ask = Callable[[int], Awaitable[Entry | None]]
 
 
 def find(directory: Path, index: int) -> Entry | None:

@@ -33,7 +33,7 @@ MAX_PAYLOAD: Final = 500 << 20
 _MAX_HEADER = 4 << 20
 
 # The term and the index of the last entry in a log.
-LogEnd = tuple[int, int]
+type LogEnd = tuple[int, int]
 
 
 class UnknownMessage(ConnectionError):
@@ -59,7 +59,7 @@ class Message(NamedTuple):
 
 
 # Consecutive chunks of a connection's bytes. A chunk that is a raft header is paired with its parsed message.
-Pieces = list[tuple[bytes | memoryview, Message | None]]
+type Pieces = list[tuple[bytes | memoryview, Message | None]]
 
 
 def join(pieces: Pieces) -> memoryview:

@@ -63,7 +63,7 @@ class Wait:
     reason: str
 
 
-Change = Assign | Transfer | Wait
+type Change = Assign | Transfer | Wait
 
 
 def next_change(cluster: Sequence[MemberHealth], leader_id: int) -> Change | None:

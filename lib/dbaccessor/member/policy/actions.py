@@ -114,4 +114,4 @@ class Reconfigure:
     new_id: bool = False
 
 
-Action = Wait | Serve | Inquire | Bootstrap | Start | Join | PutAside | Forget | Supersede | Reconfigure
+type Action = Wait | Serve | Inquire | Bootstrap | Start | Join | PutAside | Forget | Supersede | Reconfigure

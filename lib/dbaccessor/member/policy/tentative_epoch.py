@@ -49,7 +49,7 @@ class Withdraw:
     reason: str
 
 
-Verdict = Announce | Withdraw | PutAside | Supersede | Wait
+type Verdict = Announce | Withdraw | PutAside | Supersede | Wait
 
 
 def judge(identity: Identity, others: Sequence[RespondingMember], doubt: str | None) -> Verdict:

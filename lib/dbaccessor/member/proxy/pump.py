@@ -26,9 +26,9 @@ _MAX_READS = 8
 # After a MemoryError, bytes that were already read may be lost, so the stream must not continue.
 _FAILURES = (OSError, MemoryError)
 
-Listener = Callable[[memoryview], None]
+type Listener = Callable[[memoryview], None]
 # A Filter is called with each chunk that was read, and returns the bytes to forward.
-Filter = Callable[[memoryview], memoryview]
+type Filter = Callable[[memoryview], memoryview]
 
 
 @dataclass(eq=False)

@@ -24,7 +24,7 @@ from dbaccessor.sql import statements
 _MAX_MERGED_PAGES: Final = 2000
 
 # The new content of changed pages, by the database's name and the page's number.
-_Changes = dict[str, dict[int, bytes | memoryview]]
+type _Changes = dict[str, dict[int, bytes | memoryview]]
 
 
 class Replica:

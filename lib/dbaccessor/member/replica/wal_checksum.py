@@ -15,7 +15,7 @@ from typing import Final
 from dbaccessor.dqlite import library_file
 
 # A checksum consists of two 32-bit sums.
-Checksum = tuple[int, int]
+type Checksum = tuple[int, int]
 INITIAL: Final[Checksum] = (0, 0)
 _WORD_MASK: Final = 0xFFFFFFFF
 

@@ -51,7 +51,7 @@ _CHECKPOINT_FRAMES: Final = 1000  # A checkpoint is due after this many new fram
 _CHECKPOINT_WAIT_SECONDS: Final = 0.005  # A checkpoint waits this long for readers.
 
 # Page contents by page number.
-Pages = Mapping[int, bytes | memoryview]
+type Pages = Mapping[int, bytes | memoryview]
 
 
 def create(path: Path, pages: Pages) -> None:

@@ -44,7 +44,7 @@ _DATABASE_NUMBERS: tuple[tuple[type[GaugeMetricFamily | CounterMetricFamily], st
 )
 
 # A metric's values by label (such as "voter") or by tuple of labels. A metric without labels has a plain number.
-Values = Mapping[Any, float] | float
+type Values = Mapping[Any, float] | float
 
 
 class Metrics:

@@ -25,7 +25,7 @@ _MAX_CONNECTIONS: Final = 32
 _TEXT: Final = "text/plain; charset=utf-8"
 
 # Returns a content type and the metrics.
-Page = Callable[[], Awaitable[tuple[str, bytes]]]
+type Page = Callable[[], Awaitable[tuple[str, bytes]]]
 
 
 @contextlib.asynccontextmanager
