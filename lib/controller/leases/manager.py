@@ -28,6 +28,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import logging
 import math
 import secrets
@@ -387,8 +388,7 @@ class Manager:
                 row for row in self._observer.observed.local_rows(self._renewer.held) if row.key not in self._claiming
             ]
             freeable_rows = [row for row in local_rows if self._renewer.may_free(row)]
-            for start in range(0, len(freeable_rows), _MAX_BATCH_SIZE):
-                batch = freeable_rows[start : start + _MAX_BATCH_SIZE]
+            for batch in itertools.batched(freeable_rows, _MAX_BATCH_SIZE):
                 requests = (self._renewer.free(row, "this controller does not hold it", deadline) for row in batch)
                 for outcome in await asyncio.gather(*requests, return_exceptions=True):
                     if isinstance(outcome, errors.DbAccessorError):

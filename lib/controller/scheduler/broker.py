@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import json
 import os
 import socket
@@ -147,9 +148,8 @@ class _JobStream:
         return _JobRequest(step, sql, messages.decode_values(values))
 
     async def send_result(self, result: Result) -> None:
-        rows = result.returned.rows
-        for start in range(0, len(rows), _ROWS_PER_LINE):
-            await self._send([messages.encode_values(row) for row in rows[start : start + _ROWS_PER_LINE]])
+        for rows in itertools.batched(result.returned.rows, _ROWS_PER_LINE):
+            await self._send([messages.encode_values(row) for row in rows])
         columns = result.returned.columns
         await self._send({"id": result.last_insert_id, "count": result.rows_affected, "columns": columns})
 

@@ -117,7 +117,7 @@ class Rows:
         rows = self.rows
         if len(rows) <= _BATCH_ROWS:
             return iter(all_named(self.columns, rows))
-        parts = (rows[start : start + _BATCH_ROWS] for start in range(0, len(rows), _BATCH_ROWS))
+        parts = itertools.batched(rows, _BATCH_ROWS)
         return itertools.chain.from_iterable(all_named(self.columns, part) for part in parts)
 
     def __len__(self) -> int:

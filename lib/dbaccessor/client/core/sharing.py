@@ -14,6 +14,7 @@ There is no COMMIT, because the node adds the other pending writes and then comm
 
 from __future__ import annotations
 
+import itertools
 import math
 from typing import Any, Final
 
@@ -106,7 +107,7 @@ def read_result(statement: Statement, marked: wire.Result) -> Result:
     numbers, *texts = outcome.decode(errors="replace").split("\0")
     *values, rowid = map(int, numbers.split())
     names = tuple(texts[::2])
-    rows = tuple(tuple(values[start : start + len(names)]) for start in range(0, len(values), len(names)))
+    rows = tuple(itertools.batched(values, len(names)))
     result = Result.of(statement, wire.Result(rowid, marked.rows_affected), Rows(names, rows))
     if statement.wants_types:
         return TypedResult(result.last_insert_id, result.rows_affected, result.returned, tuple(texts[1::2]))

@@ -12,6 +12,7 @@ index header.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import struct
 import time
@@ -142,10 +143,10 @@ class WalFile:
         # `pages` may merge several transactions, and the last of them may have made the database smaller.
         page_numbers = [number for number in pages if number <= self.page_count]
         frame_count = previous.frame_count
-        for first in range(0, len(page_numbers), _FRAMES_PER_WRITE):
+        for batch in itertools.batched(page_numbers, _FRAMES_PER_WRITE):
             offset = _WAL_HEADER_BYTES + frame_count * _FRAME_BYTES
             parts: list[bytes | memoryview] = []
-            for page_number in page_numbers[first : first + _FRAMES_PER_WRITE]:
+            for page_number in batch:
                 is_last = page_number == page_numbers[-1]
                 start = _FRAME_START.pack(page_number, self.page_count if is_last else 0)
                 checksum = wal_checksum.extend(checksum, start + pages[page_number])
