@@ -70,8 +70,7 @@ class Node:
             await asyncio.shield(task)
         except asyncio.CancelledError:
             if not task.done():
-                # Use a new task: before Python 3.11.3, a timeout in a cancelled task raises CancelledError.
-                await asyncio.create_task(self._stop_gracefully())
+                await self._stop_gracefully()
             raise
         finally:
             task.cancel()

@@ -153,7 +153,7 @@ def run[T](main: Coroutine[Any, Any, T]) -> T:
 
 
 def is_plugin_callback(handle: asyncio.Handle) -> bool:
-    return _CURRENT in handle._context  # type: ignore[attr-defined]  # `get_context` needs Python 3.12.
+    return _CURRENT in handle.get_context()
 
 
 def has_busy_threads() -> bool:

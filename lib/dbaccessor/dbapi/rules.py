@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 import re
+import sqlite3
 from types import EllipsisType
 from typing import ClassVar, Final
 
@@ -17,7 +18,7 @@ from dbaccessor.dbapi.transactions import Session, Transactions
 from dbaccessor.sql import tokens
 from dbaccessor.sql.statements import Statement
 
-LEGACY_TRANSACTION_CONTROL: Final = -1
+LEGACY_TRANSACTION_CONTROL: Final = sqlite3.LEGACY_TRANSACTION_CONTROL
 # sqlite3 begins a transaction and counts rows only if the first word is one of these, and so not for `WITH … INSERT`.
 CHANGES_ROWS: Final = re.compile(r"(?:\s|--[^\n]*|/\*.*?\*/)*+(?:INSERT|UPDATE|DELETE|REPLACE)", re.I | re.DOTALL)
 _LEVELS: Final = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")

@@ -29,9 +29,8 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL,
 )
-# Skips text up to the next semicolon, comment or unterminated quote, or less if that takes too much memory. The group
-# is not possessive, because Python before 3.11.5 would then keep a failed repetition (python/cpython#106052).
-FILLER: Final = re.compile(r"""(?:[^;'"`\[/-]++|'[^']*+'|"[^"]*+"|`[^`]*+`|\[[^\]]*+\]|-(?!-)|/(?!\*)){0,50000}""")
+# Skips text up to the next semicolon, comment or unterminated quote.
+FILLER: Final = re.compile(r"""(?:[^;'"`\[/-]++|'[^']*+'|"[^"]*+"|`[^`]*+`|\[[^\]]*+\]|-(?!-)|/(?!\*))*+""")
 # A statement without comments that cannot be CREATE TRIGGER, or its EXPLAIN, and so ends at its first semicolon.
 PLAIN_STATEMENT: Final = re.compile(rf"[ \t\r\n]*+([ABDF-Zabdf-z]{FILLER.pattern});")
 _QUOTED_OR_COMMENT: Final = re.compile(

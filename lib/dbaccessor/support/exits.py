@@ -164,8 +164,7 @@ def _is_fatal(unraisable: Any) -> bool:
     # From Python 3.13 on, the message includes the thread's repr, and is therefore missing if there is no memory.
     is_undescribed = unraisable.err_msg is None and unraisable.object is None
     is_from_thread = is_undescribed or "in thread started by" in (unraisable.err_msg or "")
-    # Python 3.11 raises SystemError if it cannot allocate a thread's first frame.
-    return is_from_thread and issubclass(unraisable.exc_type, MemoryError | SystemError)
+    return is_from_thread and issubclass(unraisable.exc_type, MemoryError)
 
 
 def _handle_loop_error(

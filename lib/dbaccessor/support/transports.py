@@ -13,8 +13,7 @@ _TLS_BUFFER_BYTES = 16 * 1024
 
 def abort(transport: asyncio.WriteTransport) -> None:
     """Close a connection immediately, without flushing unsent bytes. It may already be closed."""
-    # In Python 3.11, abort() raises AttributeError if a TLS transport was closed twice, and if a transport has closed
-    # itself with bytes left to send.
+    # In Python 3.12, abort() raises AttributeError if the transport has closed itself with bytes left to send.
     with contextlib.suppress(AttributeError):
         transport.abort()
 

@@ -7,7 +7,6 @@ other threads. Name lookups, TLS and asyncio catch OSError, and so would swallow
 from __future__ import annotations
 
 import _thread
-import sys
 import threading
 from collections.abc import Callable
 
@@ -16,8 +15,6 @@ from dbaccessor.support import background_logs, interruptions
 
 def start(work: Callable[[], None]) -> bool:
     """Run `work` in the background. Return False if no thread can start, for example during interpreter shutdown."""
-    if sys.is_finalizing():  # Python 3.11 would start the thread, and never let it run.
-        return False
     try:
         _thread.start_new_thread(background_logs.deferred()(work), ())
     except RuntimeError as error:

@@ -45,7 +45,8 @@ def install(upload: Path, self_test: Sequence[str]) -> None:
 def _write(spec: dict[str, Any], self_test: Sequence[str]) -> None:
     for archive in spec["archives"]:
         with tarfile.open(fileobj=io.BytesIO(base64.b64decode(archive["base64"]))) as tar:
-            tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none.
+            # An image whose Python is too old for `filter=` must still reach the self-test, which reports it as unfit.
+            tar.extraction_filter = getattr(tarfile, "data_filter", None)
             tar.extractall(archive["folder"])
     test_result = subprocess.run(self_test, stdout=subprocess.DEVNULL, check=False)
     if test_result.returncode > 0:
