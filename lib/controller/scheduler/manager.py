@@ -189,7 +189,8 @@ class JobManager:
 
     def holder(self, job: JobId) -> str:
         """Return the id of the controller that holds the job's lease, or "" if none does."""
-        return self._leases.holder_of(job.lease)
+        # A paused copy starts with the original's leases.
+        return "" if self.mirror.catalogue.is_paused_copy else self._leases.holder_of(job.lease)
 
     def status_of(self, job: JobId) -> JobStatus:
         now = time.time()

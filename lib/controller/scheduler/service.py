@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from controller.domain import paused_copy
 from controller.jobs.definition import Definition, hyphenated
 from controller.scheduler import commands, records, runs, settings, store
 from controller.scheduler.listing import JobStatus, RunStatus, SettingStatus, format_time
@@ -86,6 +87,8 @@ class Jobs:
         ids_by_database: dict[str, str] = {}  # A status has no JobId, but its database identifies the job too.
 
         async def add_request(tx: Transaction, job: JobId, definition: Definition) -> None:
+            if await paused_copy.is_paused(tx):  # Otherwise the run would start whenever the copy is resumed.
+                raise errors.Refused(paused_copy.REASON)
             request_id = await commands.request_run(tx, job, definition, request, now=time.time(), force=force)
             ids_by_database[job.database] = request_id
 

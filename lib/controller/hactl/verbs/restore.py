@@ -41,7 +41,10 @@ _MISSING_EFFECTS = {
     "job-": "the jobs that used these databases are paused; resume-job starts them with empty ones",
     "app-": "the applications that used these databases wait for hand-over-database",
 }
-_PAUSED = f"jobs, manifolds and the provisioner are paused; to start them: hactl controller-config {paused_copy.KEY}="
+_PAUSED = (
+    "jobs, manifolds and the provisioner are paused, because they have the original's settings and secrets; to start"
+    f" them: hactl controller-config {paused_copy.KEY}="
+)
 
 ForceOption = Annotated[
     bool, typer.Option(help="Continue even if another controller has a leader. That controller's data is put aside.")
@@ -114,7 +117,8 @@ def restore(
         )
         with _unpack_controller_database(file) as database:
             if workers := _list_packages(database):
-                output.warn(f"the backup contains workers, which every controller will run: {', '.join(workers)}")
+                when = " once the copy is resumed" if new_cluster else ""
+                output.warn(f"the backup contains workers, which every controller will run{when}: {', '.join(workers)}")
             present = replaced_logins.list_databases(state_dir)
             effects = _effects_of_missing_databases(database, manifest)
             if (manifest.left_out or effects) and not partial:

@@ -38,7 +38,7 @@ def test_a_copy_runs_no_job_until_it_is_resumed(cluster):
     cluster.wait(lambda: paused_copy.REASON in cluster.hactl("status").stdout, "the status says why", 30)
 
     assert "paused-copy=" in restored.stdout
-    assert cluster.hactl("run-job", "invoices", "--wait", "--timeout", "3").returncode == 1
+    assert paused_copy.REASON in cluster.hactl("run-job", "invoices").stderr
     assert not outbox.read_text()
     assert "only unset" in cluster.hactl("controller-config", "paused-copy=false").stderr
 
