@@ -82,6 +82,11 @@ def _check_version(hello: Hello) -> Refusal | None:
     return Refusal("version", f"the client's dbaccessor is too old: {remedy}")
 
 
+def is_old_client(hello: Hello, refusal: Refusal) -> bool:
+    """Return whether the refusal must be sent with `confinement.refuse_first_request` to reach the caller's user."""
+    return refusal.code == "version" and hello.purpose == "client" and not hello.controller_id
+
+
 def check_departed(hello: Hello, own: Answer, peer: Peer, departed: Collection[str]) -> Refusal | None:
     """Return a Refusal if the caller is a controller that has left permanently, or None if it may connect.
 

@@ -75,7 +75,13 @@ class Applications:
         while True:
             async with asyncio.timeout(revocation.IDLE_CLIENT_SECONDS):
                 own_answer = await self.admitted.facts()
-                if refusal := _refusal(hello, own_answer, peer):
+                refusal = _refusal(hello, own_answer, peer)
+                if refusal is not None and admission.is_old_client(hello, refusal):
+                    self._log(ip, grant, refusal)
+                    await confinement.refuse_first_request(stream, self._filter_answer(own_answer), refusal.reason)
+                    await stream.close_gracefully()
+                    return
+                if refusal is not None:
                     await self.refuse(stream, ip, grant, refusal)
                     return
                 await stream.write(handshake.encode(self._filter_answer(own_answer)))

@@ -18,6 +18,7 @@ from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.member.proxy.revocation import IDLE_CLIENT_SECONDS
+from dbaccessor.network import handshake
 from dbaccessor.network.tls import grants
 from dbaccessor.network.tls.grants import Grant
 from dbaccessor.network.tls_stream import Stream
@@ -31,6 +32,7 @@ _BEFORE_OPEN: Final = _QUESTIONS | {(RequestType.OPEN, 0)}
 # A node closes the database when it loses its leadership. A second Open would then get a connection without limits.
 _AFTER_OPEN: Final = _QUESTIONS | _STATEMENTS
 _MAX_OPEN_BYTES: Final = 256
+_FIRST_REQUEST_SECONDS: Final = 2.0
 _FAILURE: Final = 0  # A response type.
 _SQLITE_AUTH: Final = 23
 _IS_LISTED: Final = "SELECT count(*) FROM namespace_list WHERE namespace = ?"
@@ -75,6 +77,17 @@ async def _open(application: Stream, node: Stream, grant: Grant, body: bytes, dq
     failure = response if isinstance(response, wire.Failure) else await _confine(node, grant)
     await application.write(raw_response if failure is None else _encode_failure(failure))
     return failure is None
+
+
+async def refuse_first_request(client: Stream, answer: handshake.Answer, reason: str) -> None:
+    """Accept the client's Hello with `answer`, and fail its first request. Raises OSError and EOFError.
+
+    A client retries a refused Hello until its deadline, and may then report only a timeout. It raises this immediately.
+    """
+    async with asyncio.timeout(_FIRST_REQUEST_SECONDS):
+        await client.write(handshake.encode(answer))
+        await client.read_exactly(len(wire.HELLO) + wire.HEADER.size)
+        await client.write(_encode_failure(wire.Failure(_SQLITE_AUTH, reason)))
 
 
 class RequestFilter:

@@ -26,7 +26,7 @@ from dbaccessor.dqlite.protocol.unanswered import PendingResponses
 from dbaccessor.dqlite.raft import log_comparison, protocol
 from dbaccessor.dqlite.raft.following import Contradicted
 from dbaccessor.dqlite.workarounds import data_copy
-from dbaccessor.member.proxy import admission, busy_programs, fast_election, listener
+from dbaccessor.member.proxy import admission, busy_programs, confinement, fast_election, listener
 from dbaccessor.member.proxy.applications import Applications
 from dbaccessor.member.proxy.drain import Drain
 from dbaccessor.member.proxy.fast_election import FastElection
@@ -390,7 +390,10 @@ class Proxy:
             answer = self.admitted.add_locks(answer)
         code, reason = refusal or ("", "")
         response = msgspec.structs.replace(answer, accepted=refusal is None, reason=reason, code=code)
-        await stream.write(handshake.encode(response))
+        if refusal is not None and admission.is_old_client(hello, refusal):
+            await confinement.refuse_first_request(stream, answer, reason)
+        else:
+            await stream.write(handshake.encode(response))
         if refusal is not None and refusal is not admission.NO_EXTRA:
             caller = f"member {hello.controller_id or '?'} ({hello.purpose})"
             self._count_and_log(connection.ip, refusal.label, f"refused {caller}: {reason}")

@@ -243,9 +243,9 @@ def test_every_member_names_a_nearly_full_database_until_rows_are_deleted(shop, 
 
 
 def test_an_old_client_is_told_to_upgrade(shop):
-    _, answer = shop.call("client", version="")
+    failure = shop.client(version="").ask(RequestType.OPEN, (shop.database, 0, ""))
 
-    assert (answer.accepted, answer.code) == (False, "version")
+    assert "dbaccessor is too old" in failure.message
 
 
 def test_slow_reads_leave_threads_for_writers_and_for_other_databases(shop, cluster, tmp_path, stack):

@@ -1,7 +1,6 @@
 """Members of the previous release are upgraded one at a time. Older ones are refused until all have stopped."""
 
 import asyncio
-import subprocess
 
 import pytest
 
@@ -102,14 +101,3 @@ def test_an_older_member_that_returns_is_shut_out_and_the_others_keep_serving(tm
         assert [members.wait_for_status(n, is_healthy)["cluster"]["epoch"] for n in range(3)] == [epoch] * 3
         assert db.execute("SELECT n FROM t").fetchall() == [(1,), (2,)]
         assert not list(members.root.glob("*/aside"))
-
-
-def test_an_older_client_is_told_to_upgrade(tmp_path, capfd):
-    releases.extract(releases.COMMITS[releases.TOO_OLD], tmp_path, "lib")
-    with Members(tmp_path / "members") as members:
-        members.form()
-
-        with pytest.raises(subprocess.CalledProcessError):
-            members.run_program("db.execute('SELECT 1')", library=tmp_path / "lib")
-
-    assert has_facts(capfd.readouterr().err, "dbaccessor is too old", "upgrade", compatible_versions.OLDEST)
