@@ -35,18 +35,18 @@ def released(packed: Path, folder: Path, commit: str) -> Path:
         if commit in releases.WITH_A_RECIPE:
             files[releases.ENGINE] = releases.engine_of(commit).read_bytes()
         elif releases.ENGINE in charm.namelist():
-            files |= _early_release_libraries(charm.read(releases.ENGINE))
+            files |= _early_release_libraries()
     return _repack(packed, folder / f"{commit}.charm", parts, files)
 
 
-def _early_release_libraries(engine: bytes) -> dict[str, bytes]:
+def _early_release_libraries() -> dict[str, bytes]:
     """Return the shared libraries for an early release, which had an unpatched libdqlite and the unit's SQLite.
 
-    If this machine has no libdqlite, use the engine instead.
+    If this machine has no libdqlite, use an engine instead.
     """
     directory = f"usr/lib/{platform.machine()}-linux-gnu"
     if not releases.machine_has_libdqlite():
-        return {f"{directory}/libdqlite.so.0": engine}
+        return {f"{directory}/libdqlite.so.0": releases.engine_of(releases.LAST_TOLERANT_ENGINE).read_bytes()}
     return {f"{directory}/{name}": Path("/", directory, name).read_bytes() for name in ("libdqlite.so.0", "libuv.so.1")}
 
 

@@ -97,7 +97,7 @@ def wait_for_sandboxes(app: Deployment, units: int, *, are_on: bool) -> None:
 def test_a_manifold_keeps_root_after_a_refresh_a_restore_and_on_a_new_unit(deployment: Deployment, tmp_path: Path):
     app = deployment
     app.deploy(3, charm_files.released(app.charm, tmp_path, BEFORE_SANDBOXES))
-    releases.unpack(releases.COMMITS["0.4.0"], tmp_path, "docs/how-to")  # That page's program also runs on 0.3.0.
+    releases.extract(releases.COMMITS["0.4.0"], tmp_path, "docs/how-to")  # That page's program also runs on 0.3.0.
     page_file = tmp_path / "docs/how-to/write-a-manifold.md"
     # The two versions have no import path for `Model` in common.
     page_file.write_text(page_file.read_text().replace("from controller.models.model import Model", "Model = object"))

@@ -21,9 +21,8 @@ from samples import releases
 
 @pytest.fixture
 def released(tmp_path, request):
-    """The packages of 0.3.0, or of the version that the test gives as an indirect parameter."""
-    commit = releases.COMMITS[getattr(request, "param", "0.3.0")]
-    releases.unpack(commit, tmp_path, "lib")
+    """The packages of the version that the test gives as an indirect parameter."""
+    releases.unpack(releases.COMMITS[request.param], tmp_path, "lib")
     return tmp_path / "lib"
 
 

@@ -1,7 +1,6 @@
 """Unpacks a released version from the git history."""
 
 import functools
-import os
 import shutil
 import subprocess
 import sys
@@ -15,7 +14,6 @@ from plugins import capabilities
 ROOT = Path(__file__).parents[3]
 ENGINE = "lib/dbaccessor/dqlite/libdqlite.so.0"
 COMMITS = {
-    "0.3.0": "20f16146",
     "0.4.0": "bd6b14e0",
     "0.5.0": "a271cc13",
     "0.10.0": "2b08a23f",
@@ -27,10 +25,11 @@ PREVIOUS = "0.11.0"
 TOO_OLD = "0.10.0"
 # These releases build their own engine. Earlier ones used the machine's libdqlite.
 WITH_A_RECIPE = ("a271cc13", "2b08a23f", "932fd7b8")
-# The marks for a test of such a release, which may have to build that engine first.
+# On a machine without a recent libdqlite, they get this release's engine, the last one that accepts their clients.
+LAST_TOLERANT_ENGINE = "932fd7b8"
+# The marks for a test of a release, which may have to build its engine first.
 BUILDING = (pytest.mark.long, pytest.mark.timeout(900))
 SUPPORTED = [pytest.param(PREVIOUS, marks=BUILDING)]
-needs_memfd = pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="0.3.0 cannot use TLS on conda's Python")
 _BUILD = """
 from engine import errors, recipe
 try:
@@ -42,14 +41,11 @@ except errors.Unavailable as reason:
 
 
 def unpack(commit, folder, *parts, engine_at=ENGINE):
-    """Unpack a release. It runs on its own engine or on the machine's libdqlite, as it originally did.
-
-    If the machine has no libdqlite, an early release uses this checkout's engine.
-    """
+    """Unpack a release. It runs on its own engine or on the machine's libdqlite, as it originally did."""
     extract(commit, folder, *parts)
     if commit in WITH_A_RECIPE or not machine_has_libdqlite():
         (folder / engine_at).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(engine_of(commit) if commit in WITH_A_RECIPE else ROOT / ENGINE, folder / engine_at)
+        shutil.copy(engine_of(commit if commit in WITH_A_RECIPE else LAST_TOLERANT_ENGINE), folder / engine_at)
 
 
 @functools.cache

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import shutil
 import signal
 import time
@@ -14,7 +15,7 @@ from clusters.embedded_members import Members
 from dbaccessor import dbapi
 from dbaccessor.state.store import Store
 from plugins import member_processes
-from samples import releases
+from samples import state_directories
 from system import private_dns
 
 SOCKETS = shutil.ignore_patterns("*.socket")
@@ -191,26 +192,29 @@ def test_two_members_swap_their_addresses_and_one_moves_without_its_disk(tmp_pat
     private_dns.run(swap_story, tmp_path)
 
 
-def upgrade_story(_, folder, library):
+def upgrade_story(_, folder):
+    for n in range(3):
+        state_directories.unpack(f"format-3/connect-{n}.tar.gz", folder / str(n))
+    identities = [json.loads((folder / str(n) / "identity.json").read_text()) for n in range(3)]
     with Members(folder) as members:
-        members.form(library=library)
-        before = wait_until_healthy(members)[0]
+        members.addresses[:] = state_directories.ADDRESSES
+        members.form(secret=None)
+        write(dbaccessor.connect(folder / "0", wait_seconds=30), "upgraded")
+        assert {cluster["id"] for cluster in wait_until_healthy(members)} == {identities[0]["epoch"]["tag"]}
 
-        members.kill(0, 1, 2)
-        members.form()
-        write(members.connect(), "upgraded")
         stop(members, 1)
         members.addresses[1] = "127.0.2.2"
-        members.start(1)
+        members.start(1, secret=None)
 
-        assert shown(wait_until_healthy(members)[0], "dqlite-id") == shown(before, "dqlite-id")
-        assert keys(members.connect()) == {"upgraded"}
+        dqlite_ids = shown(wait_until_healthy(members)[0], "dqlite-id")
+        assert sorted(map(int, dqlite_ids.values())) == sorted(identity["dqlite-id"] for identity in identities)
+        assert keys(dbaccessor.connect(folder / "1", wait_seconds=30)) == {"upgraded"}
+        assert not list(folder.glob("*/aside"))
 
 
 @pytest.mark.long
-@releases.needs_memfd
-def test_members_of_version_0_3_0_are_upgraded_after_a_full_stop_and_can_then_move(tmp_path, released):
-    private_dns.run(upgrade_story, tmp_path, str(released))
+def test_members_of_version_0_3_0_get_one_id_after_a_full_stop_and_can_then_move(tmp_path):
+    private_dns.run(upgrade_story, tmp_path)
 
 
 def renamed_story(hosts, folder):
@@ -280,15 +284,11 @@ def test_two_processes_of_one_member_never_run_concurrently(tmp_path):
     private_dns.run(second_process_story, tmp_path)
 
 
-def laptop_story(hosts, folder, library):
+def laptop_story(hosts, folder):
     with Members(folder) as members:
         laptop = {"directory": str(folder / "laptop"), "address": "127.0.0.1", "members": [], "secret": None}
-        members.start(1, library=library, **laptop)
+        members.start(1, **laptop)
         assert members.said(1) == "ready"
-        if library:
-            members.kill(1)
-            members.start(1, **laptop)
-            assert members.said(1) == "ready"
         with contextlib.closing(dbaccessor.connect(folder / "laptop", wait_seconds=30)) as db:
             write(db, "from the laptop")
         members.kill(1)
@@ -309,9 +309,10 @@ def laptop_story(hosts, folder, library):
 
 @pytest.mark.long
 def test_a_laptops_database_moves_to_a_server_and_grows_into_three(tmp_path):
-    private_dns.run(laptop_story, tmp_path, None)
+    private_dns.run(laptop_story, tmp_path)
 
 
 @pytest.mark.long
-def test_a_laptops_database_of_version_0_3_0_grows_too(tmp_path, released):
-    private_dns.run(laptop_story, tmp_path, str(released))
+def test_a_laptops_database_of_version_0_3_0_grows_too(tmp_path):
+    state_directories.unpack("format-3/laptop.tar.gz", tmp_path / "laptop")
+    private_dns.run(laptop_story, tmp_path)

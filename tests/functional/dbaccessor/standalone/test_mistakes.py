@@ -2,8 +2,6 @@
 
 import json
 import shutil
-import subprocess
-import sys
 
 import pytest
 
@@ -13,10 +11,10 @@ from dbaccessor import dbapi
 from dbaccessor.cli import entry_point
 from dbaccessor.standalone.program import supervisor
 from message_facts import with_facts
-from samples import releases
+from samples import releases, state_directories
+from system import private_dns
 
 FOREIGN = "has the data of another cluster with the same name"
-DBACCESSOR = sys.executable, "-m", "dbaccessor"
 SOCKETS = shutil.ignore_patterns("*.socket")
 
 
@@ -335,22 +333,6 @@ def test_a_staging_cluster_is_refreshed_from_a_backup(members, capsys, tmp_path)
             assert keys(staging, 0) == keys(members, 0) == set(range(1, count + 1))
 
 
-@releases.needs_memfd
-def test_a_cluster_of_version_0_3_0_gets_one_id_after_a_full_stop(members, released):
-    members.form(library=released)
-    before = wait_until_healthy(members)
-    assert "id" not in before[0]
-
-    members.kill(0, 1, 2)
-    members.form()
-    for n in range(3):
-        write(members, n, n)
-
-    assert {cluster["id"] for cluster in wait_until_healthy(members)} == {before[0]["epoch"]["tag"]}
-    assert keys(members, 0) == {0, 1, 2}
-    assert not list(members.root.glob("*/aside"))
-
-
 @pytest.mark.long
 @pytest.mark.parametrize("released", releases.SUPPORTED, indirect=True)
 def test_two_rolling_restarts_from_a_release_keep_every_row_and_the_sql_functions(members, released):
@@ -374,28 +356,21 @@ def test_two_rolling_restarts_from_a_release_keep_every_row_and_the_sql_function
     assert not list(members.root.glob("*/aside"))
 
 
+def left_behind_story(_, folder):
+    with Members(folder) as members:
+        members.addresses[:] = state_directories.ADDRESSES
+
+        members.start(2, secret=None)
+        assert members.said(2) == "ready"
+        members.start(0, 1, secret=None)
+
+        assert {cluster["epoch"]["number"] for cluster in wait_until_healthy(members)} == {2}
+        assert keys(members, 0) == {"before", "after"}
+
+
 @pytest.mark.long
-@releases.needs_memfd
 @pytest.mark.parametrize("how", ["alone", "restore"])
-def test_members_that_version_0_3_0_left_behind_still_give_way(members, released, how):
-    members.form(library=released)
-    wait_until_healthy(members)
-    members.run_program("""db.execute("CREATE TABLE t AS SELECT 'before' AS key")""", library=released)
-    old = {"env": {"PYTHONPATH": str(released)}, "check": True}
-    subprocess.run([*DBACCESSOR, "backup", members.root / "2", members.root / "backup.tar"], **old)
-    for n in range(3):
-        members.wait_for_status(n, lambda _, n=n: len(known(members, n)) == 3)
-    members.kill(0, 1, 2)
-    dbaccessor.close_all()
-    if how == "restore":
-        subprocess.run([*DBACCESSOR, "restore", members.root / "2", members.root / "backup.tar", "--put-aside"], **old)
-    run_alone(members, 2, departed=members.addresses[:2], library=released)
-    members.run_program("""db.execute("INSERT INTO t VALUES ('after')")""", library=released)
-    members.kill(2)
-
-    members.start(2)
-    assert members.said(2) == "ready"
-    members.start(0, 1)
-
-    assert {cluster["epoch"]["number"] for cluster in wait_until_healthy(members)} == {2}
-    assert keys(members, 0) == {"before", "after"}
+def test_members_that_version_0_3_0_left_behind_still_give_way(tmp_path, how):
+    """All three have the row "before". Member 2 then ran alone, on its own data or a backup, and wrote "after"."""
+    state_directories.unpack(f"format-3/left-behind-{how}.tar.gz", tmp_path)
+    private_dns.run(left_behind_story, tmp_path)
