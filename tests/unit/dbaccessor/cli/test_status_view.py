@@ -16,6 +16,7 @@ from controller.unit import control_client, data_loss
 from controller.unit.failure import HEALTHY, Failure
 from dbaccessor.cli import status_view
 from dbaccessor.problems.catalogue import Code
+from dbaccessor.problems.problem import Problem
 from message_facts import has_facts
 from samples.statuses import typed, verdict
 
@@ -124,7 +125,8 @@ def test_every_member_has_one_line_in_order_of_controller_number():
 
 def test_silent_member_and_remedy_precede_the_member_table():
     members = [member("0"), member("1", answers=False, role="stand-by")]
-    silent = cluster(health="degraded", members=members, problem="controller 1 does not answer", advice="revive it")
+    problem = Problem(text="controller 1 does not answer", remedy="revive it")
+    silent = cluster(health="degraded", members=members, **verdict(problem))
 
     assert text(cluster=silent).splitlines()[:4] == [
         "cluster degraded, HA: may lose 1 of 1 voter",
@@ -158,7 +160,7 @@ def test_one_or_two_controllers_are_healthy_and_called_not_ha(count: int, voters
 
 
 def test_advice_without_a_problem_says_what_is_wrong():
-    full = cluster(health="degraded", advice="controller 1: its disk is full")
+    full = cluster(health="degraded", **verdict(None, Problem(text="controller 1: its disk is full")))
 
     assert "  controller 1: its disk is full" in text(cluster=full).splitlines()
 
@@ -360,20 +362,13 @@ def test_an_unused_restore_has_dropped_no_member():
 
 def test_member_status_does_not_use_the_word_controller():
     members = [member("0"), member("1", answers=False)]
-    told = cluster(health="degraded", problem="controller-1-17 is behind")
+    told = cluster(health="degraded", **verdict(Problem(text="controller-1-17 is behind")))
     status = typed({"state": "serving", "cluster": told | {"members": members}})
 
     text = "\n".join(line.plain for line in status_view.lines(status, NOW, words=status_view.MEMBER))
 
     assert "member 1 is behind" in text
     assert "controller" not in text
-
-
-@pytest.mark.parametrize("prefix", ["", "not HA: may lose 0; "])
-def test_advice_of_a_healthy_member_of_the_previous_release_is_a_remedy(prefix: str):
-    shown = text(cluster=cluster(advice=f"{prefix}add units until there are three"))
-
-    assert shown.splitlines()[1:3] == ["  to do: add units until there are three", ""]
 
 
 def test_lost_data_is_the_first_problem_but_the_last_remedy():
