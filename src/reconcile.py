@@ -14,6 +14,7 @@ import control_socket
 import controller_conf
 import dbaccessor
 import hook_facts
+import installed_copy
 import lxd_options
 import old_release
 import paths
@@ -33,7 +34,7 @@ from hook_facts import Facts
 from hook_status import HookStatus
 from jobs import settings_file
 from monitoring import endpoint, relations
-from refresh import installed_copy, rolling_restart
+from refresh import rolling_restart
 from removal import handover, old_data
 from tls import api_certificate
 

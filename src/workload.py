@@ -1,6 +1,6 @@
 """Installs and runs controllerd as a systemd service, and puts hactl on the PATH.
 
-Both run from a copy of the charm's code (`refresh.installed_copy`), and nothing is downloaded. The service starts at
+Both run from a copy of the charm's code (`installed_copy`), and nothing is downloaded. The service starts at
 boot, unless an operator has stopped it on purpose (`controller.unit.hold`). After a boot, controllerd may have to wait
 for a hook before it starts its node (`dbaccessor.member.policy.after_reboot`).
 """
@@ -21,6 +21,7 @@ from pathlib import Path
 from charmlibs import systemd
 
 import controller_conf
+import installed_copy
 import old_release
 import paths
 import storage
@@ -30,7 +31,6 @@ from dbaccessor.problems.problem import Problem
 from dbaccessor.support import files
 from jobs import runs, services
 from options import LOG_LEVEL_DEFAULT, Options
-from refresh import installed_copy
 from topology import Goal
 
 logger = logging.getLogger(__name__)

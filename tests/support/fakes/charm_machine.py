@@ -23,6 +23,7 @@ from ops import testing
 import charm
 import control_socket
 import hook_facts
+import installed_copy
 import paths
 import workload
 from addresses import local_addresses
@@ -35,7 +36,7 @@ from dbaccessor.member.policy import headline
 from dbaccessor.network.tls import signing
 from dbaccessor.support import compatible_versions
 from fakes.application_databases import FakeDatabases
-from refresh import installed_copy, restarts
+from refresh import restarts
 from removal import handover
 from samples.statuses import typed
 from tls import certificate_secret, certificates

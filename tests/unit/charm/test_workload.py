@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+import installed_copy
 import paths
 import workload
 from backup import schedule
@@ -18,7 +19,6 @@ from fakes.charm_machine import Machine, state
 from jobs import services
 from message_facts import has_facts
 from options import Options
-from refresh import installed_copy
 
 UNIT = "control/0"
 TRY_START = installed_copy._try_start

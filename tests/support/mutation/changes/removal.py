@@ -41,8 +41,8 @@ CHANGES = (
     ),
     Change(
         "controllerd keeps its old libdqlite after a refresh",
-        "workload:_code_files",
-        "lambda charm_dir: (file for file in original(charm_dir) if '.so' not in file.name)",
+        "installed_copy:_CODE_PATTERNS",
+        "tuple(pattern for pattern in original if '.so' not in pattern)",
         "tests/unit/charm/test_workload.py::test_changed_service_code_requires_a_restart",
     ),
 )

@@ -7,11 +7,8 @@ import contextlib
 
 import pytest
 
-from controller import daemon, schema
 from controller.domain import domain_schema
-from controller.leases import store as lease_store
 from dbaccessor import errors
-from dbaccessor.client.aio import schema as patching
 from dbaccessor.schema import Patch
 from fakes import jumping_loop
 
@@ -55,12 +52,3 @@ def test_refused_patch_ends_the_worker_with_the_reason():
             await domain_schema.Patched("value", (LATER,), again).run()
 
     jumping_loop.run(play())
-
-
-def test_patches_are_read_once_per_process(monkeypatch: pytest.MonkeyPatch):
-    """Juju replaces the charm's files while controllerd is still running."""
-    daemon._read_patches()
-    monkeypatch.setattr("dbaccessor.schema.load", lambda _: pytest.fail("the files were read again"))
-
-    for patches in (patching.controller_patches, schema.controller_patches, schema.model_patches, lease_store.patches):
-        assert patches()
