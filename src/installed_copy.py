@@ -28,6 +28,7 @@ logger = logging.getLogger(__name__)
 
 _START_SECONDS = 120.0
 _POLL_SECONDS = 0.1
+_RESERVED_BYTES = 64 << 20  # For the copy's bytecode and the Raft log.
 _CODE_PATTERNS = (
     "lib/**/*.py",
     "lib/**/*.sql",
@@ -37,7 +38,7 @@ _CODE_PATTERNS = (
 
 
 class CannotStart(Exception):
-    """The charm's code has failed its trial start, and was not installed."""
+    """The charm's code was not installed, because it failed its trial start or could not be copied."""
 
     def __init__(self, reason: str) -> None:
         self.problem = Code.NEW_CODE_FAILS(detail=plain(reason))
@@ -88,6 +89,7 @@ def ensure(charm_dir: Path, code_digest: str, *, is_replacement: bool) -> Copy:
         for directory in (paths.CODE_DIR, staging.path):
             directory.mkdir(parents=True, exist_ok=True)
             directory.chmod(0o755)  # Any user may run hactl.
+        _require_space(charm_dir)
         # Hard links would not do, because Juju overwrites the charm's files in place.
         _run("cp", "-dR", "--preserve=mode,timestamps", charm_dir / "lib", charm_dir / "venv", staging.path)
         if is_replacement:
@@ -99,6 +101,14 @@ def ensure(charm_dir: Path, code_digest: str, *, is_replacement: bool) -> Copy:
         shutil.rmtree(staging.path, ignore_errors=True)
     logger.info("installed the charm's code in %s", copy.path)
     return copy
+
+
+def _require_space(charm_dir: Path) -> None:
+    """Raise CannotStart instead of filling the disk, which may also hold the database."""
+    directories = (charm_dir / name for name in ("lib", "venv") if not (charm_dir / name).is_symlink())
+    needed_bytes = _RESERVED_BYTES + sum(path.lstat().st_blocks * 512 for top in directories for path in top.rglob("*"))
+    if shutil.disk_usage(paths.CODE_DIR).free < needed_bytes:
+        raise CannotStart(f"it needs {needed_bytes >> 20} MiB free in {paths.CODE_DIR}")
 
 
 def _sync_file_system(path: Path) -> None:

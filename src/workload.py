@@ -107,7 +107,8 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
         },
     )
     _write(paths.HACTL, hactl, 0o755)
-    _write(paths.NEEDRESTART, _render("needrestart.conf.j2", unit=unit), 0o644)
+    needrestart = _render("needrestart.conf.j2", unit=unit, charm_pattern=re.escape(str(charm_dir)))
+    _write(paths.NEEDRESTART, needrestart, 0o644)
     must_reload = services.write(unit)
     if not paths.UNIT_FILE.exists():
         must_reload |= _write(paths.UNIT_FILE, service, 0o644)
@@ -118,6 +119,9 @@ def install(charm_dir: Path, unit: str, options: Options) -> bool:
             _write(marker, f"{active_code or ''}\n", 0o600)
         if _write(paths.NEXT_UNIT_FILE, service, 0o644):
             marker.touch()
+        # The unit file of 0.11.0 would start the new files in the charm directory, and report the old digest.
+        if str(paths.CODE_DIR) not in paths.UNIT_FILE.read_text():
+            _activate_next_unit_file()
     if not _boot_link().is_symlink():
         # Create the symlink directly, because on a full disk, `systemctl enable` fails without giving the cause.
         _boot_link().parent.mkdir(exist_ok=True)
@@ -222,8 +226,10 @@ def ensure_running(*, restart: bool) -> bool:
     if not running and runs.are_delaying_shutdown():
         return False  # Starting would cancel the operator's stop, and block this hook until the run ends.
     logger.info("%s controllerd", "restarting" if running else "starting")
+    # After a crash, systemd may start the old unit file before the new one is loaded.
+    must_restart = running or paths.NEXT_UNIT_FILE.exists()
     _activate_next_unit_file()
-    systemd.service_restart(SERVICE) if running else systemd.service_start(SERVICE)
+    systemd.service_restart(SERVICE) if must_restart else systemd.service_start(SERVICE)
     clear_pending_restart()
     _delete_unused_code()
     return True

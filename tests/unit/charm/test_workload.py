@@ -160,6 +160,28 @@ def test_a_crash_starts_the_old_code_until_the_charm_restarts_the_service(machin
     assert not paths.CODE_DIR.exists()
 
 
+def test_a_unit_file_that_runs_from_the_charm_directory_is_replaced_immediately(machine: Machine):
+    workload.install(machine.charm_dir, UNIT, Options())
+    (copy,) = paths.CODE_DIR.iterdir()
+    paths.UNIT_FILE.write_text(paths.UNIT_FILE.read_text().replace(str(copy), str(machine.charm_dir)))
+    (machine.charm_dir / "lib" / "controller" / "daemon.py").write_text("version = 2\n")
+    machine.systemd.calls.clear()
+
+    assert workload.install(machine.charm_dir, UNIT, Options())
+
+    assert environment(paths.UNIT_FILE.read_text())["PYTHONPATH"].startswith(str(paths.CODE_DIR))
+    assert machine.systemd.calls == ["daemon-reload"]
+
+
+def test_a_copy_that_would_fill_the_disk_is_not_made(machine: Machine, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(installed_copy, "_RESERVED_BYTES", 1 << 60)
+
+    with pytest.raises(installed_copy.CannotStart, match="MiB free"):
+        workload.install(machine.charm_dir, UNIT, Options())
+
+    assert not list(paths.CODE_DIR.iterdir())
+
+
 def test_old_code_is_kept_while_a_command_runs_from_it(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
     (old,) = paths.CODE_DIR.iterdir()
@@ -264,15 +286,15 @@ def test_only_the_charms_own_packages_count_as_code(machine: Machine, monkeypatc
 
 
 @pytest.mark.needs("perl")
-def test_needrestart_spares_runs_and_backups(machine: Machine):
+def test_needrestart_spares_runs_backups_and_a_pending_refresh(machine: Machine):
     workload.install(machine.charm_dir, UNIT, Options())
-    spared = [services.SERVICE.replace("@", "@3-17-0"), schedule.SERVICE]
+    spared = [services.SERVICE.replace("@", "@3-17-0"), schedule.SERVICE, f"{machine.charm_dir}/lib/libdqlite.so.0"]
     program = """
         defined(do shift) or die $@;
-        @rules = grep(!$nrconf{override_rc}{$_}, keys %{$nrconf{override_rc}});
+        @rules = (grep(!$nrconf{override_rc}{$_}, keys %{$nrconf{override_rc}}), @{$nrconf{blacklist_mappings}});
         for $name (@ARGV) { print "$name\n" if grep { $name =~ $_ } @rules }
     """
-    command = ["perl", "-e", program, paths.NEEDRESTART, *spared, workload.SERVICE]
+    command = ["perl", "-e", program, paths.NEEDRESTART, *spared, workload.SERVICE, "/usr/lib/libssl.so.3"]
 
     assert subprocess.check_output(command, text=True).splitlines() == spared
 

@@ -259,7 +259,7 @@ def test_stopped_controllerd_starts_with_new_code_immediately(machine: Machine):
         machine.systemd.running = False
         after = machine.run(machine.context.on.update_status(), out)
 
-    assert machine.systemd.calls[-1] == "start ha-controller.service"
+    assert machine.systemd.calls[-1] == "restart ha-controller.service"
     assert own_bag(after).serves_with == own_bag(after).code
 
 
