@@ -7,6 +7,7 @@ other threads. Name lookups, TLS and asyncio catch OSError, and so would swallow
 from __future__ import annotations
 
 import _thread
+import sys
 import threading
 from collections.abc import Callable
 
@@ -15,6 +16,8 @@ from dbaccessor.support import background_logs, interruptions
 
 def start(work: Callable[[], None]) -> bool:
     """Run `work` in the background. Return False if no thread can start, for example during interpreter shutdown."""
+    if sys.is_finalizing():  # Wrapping `work` may import a module, which is no longer possible.
+        return False
     try:
         _thread.start_new_thread(background_logs.deferred()(work), ())
     except RuntimeError as error:
