@@ -28,7 +28,8 @@ def test_the_charm_and_its_base_are_those_of_charmcraft():
     metadata = yaml.safe_load((ROOT / "metadata.yaml").read_text())
 
     assert f'name     = "{metadata["name"]}"' in (MODULE / "main.tf").read_text()
-    assert f'default     = "{described["base"]}"' in (MODULE / "variables.tf").read_text()
+    base = min(described["platforms"]).partition(":")[0]
+    assert f'default     = "{base}"' in (MODULE / "variables.tf").read_text()
 
 
 def test_the_readme_lists_every_variable_and_output():

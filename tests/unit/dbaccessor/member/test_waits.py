@@ -135,8 +135,8 @@ def test_a_refused_certificate_is_logged_once_with_its_remedy(tmp_path: Path, ca
     ]
 
 
-def test_unparsed_raft_messages_are_a_wait_that_names_libdqlite():
+def test_unparsed_raft_messages_are_a_wait_that_advises_one_release():
     (wait,) = Problems(None, None, None, {}, unparsed="type 9 is unknown").waits()
 
     assert (wait.topic, wait.reason) == ("raft", "type 9 is unknown")
-    assert "libdqlite" in wait.remedy
+    assert "same release" in wait.remedy

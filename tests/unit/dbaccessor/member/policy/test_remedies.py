@@ -27,6 +27,10 @@ LIBRARY = Path(dbaccessor.__file__).parent
 OF_OTHERS = re.compile(r"hactl|DbAccessor\.|ownconf\.|found=|force=|juju (run|status)|\baction [a-z]")
 # These texts never reach a member of `connect` or `serve`, or name the commands of both modes.
 ELSEWHERE = {
+    (
+        "cli/restores.py",
+        " belongs to controllerd: use `hactl restore` or `hactl recover`, which keep revoked access revoked",
+    ): "only controllerd's directory is refused",
     ("member/commands.py", "the cluster has no leader: see `hactl status`"): "only hactl asks for a switchover",
     (
         "client/stalls.py",
