@@ -21,14 +21,14 @@ import enum
 import hashlib
 import json
 import sqlite3
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from controller.domain.machines.tables import MACHINE_TAG
-from controller.domain.models.model import ALIVE, DEAD
+from controller.domain.models.model import ALIVE, DYING
 from controller.domain.models.model import CONTROLLER as OWN_MODEL
 from controller.unit.database_records import PREFIX
 from dbaccessor.backup import archive
@@ -122,14 +122,14 @@ class Update:
     locked_out: tuple[str, ...] = ()
 
 
-def read(scalar: Scalar) -> Logins:
-    """Return a cluster's logins. Raises whatever `scalar` raises."""
+def read(scalar: Scalar, lives: Collection[str] = (ALIVE, DYING)) -> Logins:
+    """Return a cluster's logins, with those of the models in these states. Raises whatever `scalar` raises."""
     controller = _read_tables(scalar, CONTROLLER, _CONTROLLER_TABLES)
     listed = {name for (name,) in controller.get("namespace_list", ())}
     models = {
         uuid: _read_tables(scalar, MODEL_PREFIX + uuid, _MODEL_TABLES) if MODEL_PREFIX + uuid in listed else {}
         for uuid, _, life in controller.get("model", ())
-        if life != DEAD
+        if life in lives
     }
     return Logins(controller, models)
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from controller.domain import restored_access
+from controller.domain.models.model import ALIVE
 from controller.domain.restored_access import Kept, Logins
 from controller.unit import control_client
 from controller.unit.failure import Failure
@@ -75,7 +76,7 @@ def ask_leader(state_dir: Path) -> Logins | None:
         return control_client.decoded(response, _Result).rows[0][0]
 
     try:
-        return None if list_databases(state_dir) is None else restored_access.read(scalar)
+        return restored_access.read(scalar, (ALIVE,))  # A dying model's database may be dropped at any moment.
     except Failure:
         return None
 

@@ -75,7 +75,9 @@ def recover(
     paths = list(dict.fromkeys(directories or [context.obj]))
     restore.require_access(paths)
     request = recovery.Request(paths, use, into, salvage=salvage, force=force)
-    from_leader = replaced_logins.ask_leader(into or context.obj) if into or context.obj in paths else None
+    state_dir = into or context.obj
+    has_leader = (into is not None or state_dir in paths) and replaced_logins.list_databases(state_dir) is not None
+    from_leader = replaced_logins.ask_leader(state_dir) if has_leader else None
     logins = replaced_logins.Outcome()
 
     def keep_revocations(plan: Plan, target: Target) -> Sequence[Statement]:

@@ -27,13 +27,18 @@ def test_restore_and_import_name_the_databases_that_the_file_lacks(tmp_path, cap
         assert json_output(hactl(*restore, "--dry-run"))["removed"] == models
         assert json_output(hactl(*restore))["removed"] == models
 
-    # The list is now in a snapshot, and no longer in the log.
     with closing(sqlite3.connect(tmp_path / "plain")) as plain:
         plain.execute("CREATE TABLE t (n)")
-    assert entry_point.main(["import", str(here), str(tmp_path / "plain"), "--put-aside"]) == 1
-    assert has_facts(capsys.readouterr().err, "leases", "--partial")
-    assert entry_point.main(["import", str(here), str(tmp_path / "plain"), "--put-aside", "--partial"]) == 0
-    assert "does not contain them: leases\n" in capsys.readouterr().out
+    replace = [str(tmp_path / "plain"), "--put-aside"]
+    assert entry_point.main(["import", str(here), *replace, "--partial"]) == 1
+    assert has_facts(capsys.readouterr().err, "controllerd", "hactl restore")
+    here = tmp_path / "member"
+    replace = ["import", str(here), *replace, "--member", "127.0.0.1"]
+    assert entry_point.main([*replace, "--database", "shop"]) == 0
+    assert entry_point.main(replace) == 1
+    assert has_facts(capsys.readouterr().err, "shop", "--partial")
+    assert entry_point.main([*replace, "--partial"]) == 0
+    assert "does not contain them: shop\n" in capsys.readouterr().out
 
     data = Store(here).data_dir
     assert removed_databases.listed_in(data) == ("controller", "main")
