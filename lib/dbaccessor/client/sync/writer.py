@@ -150,7 +150,7 @@ class Writer:
 
     async def _try_to_lock(self, replayable: _Replayable, retries: _LockRetries) -> SyncConnection:
         """Begin the transaction, unless this process has a lost one, whose replay this write could break."""
-        connection = await replayable.begin(retries.deadline)
+        connection = await replayable.begin(retries.lock_request_deadline())
         if self._route.is_reserved_for_replay(connection):
             await replayable.roll_back()
             raise LockNotGranted(
@@ -174,6 +174,10 @@ class _LockRetries(BlockingRetries):
         queue.wait(place, self._last_attempt_at - time.monotonic())
         if self._pauses is None:
             self.deadline = max(self.deadline, min(time.monotonic() + self._wait_seconds, self._lock_deadline))
+
+    def lock_request_deadline(self) -> float:
+        """Return when to give up one request for the lock. A leader that queues it only responds after a second."""
+        return max(self.deadline, min(self.deadline + sharing.LOCK_WAIT_SECONDS, self._lock_deadline))
 
     def has_time(self, error: errors.DbAccessorError, pause_seconds: float) -> bool:
         if not isinstance(error, LockNotGranted) or error.code != errors.BUSY:

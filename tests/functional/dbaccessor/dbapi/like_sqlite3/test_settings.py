@@ -39,7 +39,7 @@ def test_adapters_converters_and_factories_apply(same, monkeypatch):
 
 
 def test_timeout_and_busy_timeout_are_the_wait_for_the_write_lock(db, connect):
-    impatient, patient = connect(timeout=0, wait_seconds=60), connect(wait_seconds=1)
+    impatient, patient = connect(timeout=0, wait_seconds=60), connect(wait_seconds=4)
     assert patient.execute("PRAGMA busy_timeout = 60000").fetchall() == [(60000,)]
     db.execute("BEGIN IMMEDIATE")
     began = time.monotonic()
@@ -51,7 +51,7 @@ def test_timeout_and_busy_timeout_are_the_wait_for_the_write_lock(db, connect):
     with ThreadPoolExecutor(1) as thread:
         waiting = thread.submit(patient.execute, INSERT, ("b",))
         with pytest.raises(TimeoutError):
-            waiting.result(1.3)
+            waiting.result(4.5)
         db.rollback()
         assert waiting.result().rowcount == 1
 
