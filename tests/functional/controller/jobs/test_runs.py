@@ -1,4 +1,4 @@
-"""Job runs on real controllers: rows, retries and repeats, including alongside release 0.4.0 and on its data."""
+"""Job runs on real controllers: rows, retries and repeats, including on the data of release 0.4.0."""
 
 import datetime
 import gzip
@@ -9,7 +9,7 @@ import pytest
 
 from controller.unit import charm_settings
 from message_facts import has_facts
-from samples import job_files, releases
+from samples import job_files, state_directories
 
 BACKUP = Path(__file__).parents[3] / "golden" / "released-data" / "format-4" / "backup.tar.gz"
 SLOT = "2020-01-01T00:00:00Z"
@@ -174,7 +174,8 @@ def test_jobs_of_format_4_keep_their_schedules_settings_and_pauses(cluster):
 
 
 @pytest.mark.long
-def test_ambiguous_schedule_of_release_0_4_0_survives_a_refresh_and_a_new_version(cluster, tmp_path):
+def test_ambiguous_schedule_of_release_0_4_0_survives_a_refresh_and_a_new_version(cluster):
+    """The sample has version 1 of this program, with a step of 3. `word` is set to "kept", and `idle` is paused."""
     program = """
         @job(cron="*/{step} * * * * *", settings=dict(word="unset"))
         def ticker(run):
@@ -184,18 +185,10 @@ def test_ambiguous_schedule_of_release_0_4_0_survives_a_refresh_and_a_new_versio
         def idle():
             pass
     """
-    releases.unpack("bd6b14e0", tmp_path, "lib")
-    new_paths = cluster.paths
-    cluster.paths = [tmp_path / "lib"]
-    cluster.ready(1).install("ticker", "1", program.format(step=3, version=1))
-    cluster.ask("job-config", "ticker", "word=kept")
-    cluster.ask("pause-job", "idle")
-    cluster.until("ticker", "last-success")
-    cluster.terminate(0)
-    cluster.paths = new_paths
-    cluster.start(0)
-    cluster.wait(lambda: cluster.serving(0), "it serves")
-    cluster.wait(lambda: "version 1 kept" in str(runs(cluster, "ticker")), "a run after the refresh", 60)
+    state_directories.unpack("format-4/ambiguous-schedule.tar.gz", cluster.state_dir(0))
+    cluster.ready(1)
+    earlier_runs = len(runs(cluster, "ticker"))
+    cluster.wait(lambda: "version 1 kept" in str(runs(cluster, "ticker")[earlier_runs:]), "a new run", 60)
 
     cluster.install("ticker", "2", program.format(step=3, version=2))
     changed = job_files.wheel(cluster.root, "ticker", "3", program.format(step=5, version=3))
