@@ -35,7 +35,7 @@ class Backup(msgspec.Struct, frozen=True, array_like=True):
 
 
 def local() -> dict[Path, Backup]:
-    """Return the backups on this unit, whoever named them. Manual ones come first, and then newer ones.
+    """Return the backups on this unit, under any name. Manual ones come first, and then newer ones.
 
     Every file in the backup directory counts, except the hidden work files and the result of the last backup.
     """

@@ -103,7 +103,7 @@ def check_departed(hello: Hello, own: Answer, peer: Peer, departed: Collection[s
     if (is_member or is_leader) and not is_joining:
         return None
     if peer.controller_id in departed:
-        return Refusal("lost", f"member {peer.controller_id} has departed for good")
+        return Refusal("lost", f"member {peer.controller_id} has permanently left the cluster")
     return Refusal("lost", f"the authority that signed the certificate of {peer} was replaced")
 
 

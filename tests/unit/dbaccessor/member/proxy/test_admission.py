@@ -102,7 +102,7 @@ def test_node_without_a_log_admits_a_departed_peer_only_as_its_leader(peer: Peer
     [
         ("lost", "in other words", True),
         ("revoked", "in other words", False),
-        ("epoch", "member 2 has departed for good", False),
+        ("epoch", "member 2 has permanently left the cluster", False),
     ],
 )
 def test_code_of_a_refusal_decides_whether_a_member_is_expelled(code: str, reason: str, is_expelled: bool):

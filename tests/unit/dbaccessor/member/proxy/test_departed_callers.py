@@ -36,7 +36,7 @@ class TestGoneForGood:
             lambda: asyncio.run(zero.dialer.open_client(one.name)),
             lambda: asyncio.run(zero.dialer.membership(one.name, joining(zero), 5)),
         ):
-            with pytest.raises(RefusedByPeer, match=r"has departed for good|the authority that signed"):
+            with pytest.raises(RefusedByPeer, match=r"has permanently left the cluster|the authority that signed"):
                 dial()
         assert ask(zero).epoch == EPOCH
 
@@ -64,7 +64,7 @@ class TestGoneForGood:
             lambda: asyncio.run(zero.dialer.open_stream(one.name, "terms")),
             lambda: asyncio.run(zero.dialer.membership(one.name, joining(zero, "leave"), 5)),
         ):
-            with pytest.raises(RefusedByPeer, match=r"has departed for good|the authority that signed"):
+            with pytest.raises(RefusedByPeer, match=r"has permanently left the cluster|the authority that signed"):
                 dial()
 
     def test_departure_closes_connections_opened_under_another_id(self, pair, caplog):
@@ -76,7 +76,7 @@ class TestGoneForGood:
             one.proxy.departed = frozenset({"0"})
             near.settimeout(5)
             assert near.recv(1) == b""
-            wait_for_log(caplog, "closed a connection from member 0 (raft): member 0 has departed for good")
+            wait_for_log(caplog, "closed a connection from member 0 (raft): member 0 has permanently left the cluster")
 
     def test_connections_of_a_departed_peer_close_with_its_membership(self, pair, start, caplog):
         zero, one = pair
@@ -94,7 +94,7 @@ class TestGoneForGood:
             one.proxy.facts = msgspec.structs.replace(one.proxy.facts, members=members(one, two))
             near.settimeout(5)
             assert near.recv(1) == b""
-            wait_for_log(caplog, "closed a connection from member 0 (raft): member 0 has departed for good")
+            wait_for_log(caplog, "closed a connection from member 0 (raft): member 0 has permanently left the cluster")
             kept.sendall(b"still here")
             assert kept_far.recv(100) == b"still here"
 
