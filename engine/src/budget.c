@@ -61,6 +61,19 @@ static _Thread_local struct {
 	bool was_refused;
 } stack;
 
+/* The allocations of a thread that has no client, while Python checks a file's schema on it. */
+static _Thread_local struct {
+	int64_t limit_bytes; /* 0 means no limit. */
+	int64_t used_bytes;
+} probe;
+
+/* Limit what SQLite allocates on this thread from now on. Unlike `hard_heap_limit`, this cannot affect a node. */
+__attribute__((visibility("default"))) void dbaccessor_limit_thread_memory(int64_t bytes)
+{
+	probe.limit_bytes = bytes;
+	probe.used_bytes = 0;
+}
+
 void budget_set_limits(int64_t memory_bytes, int64_t transaction_bytes)
 {
 	base_limit_bytes = memory_bytes;
@@ -239,7 +252,9 @@ static bool admit(int64_t bytes)
 		return false;
 	}
 	if (account == NULL) {
-		return true;
+		bool fits = probe.limit_bytes == 0 || probe.used_bytes + bytes <= probe.limit_bytes;
+		probe.used_bytes += fits ? bytes : 0;
+		return fits;
 	}
 	/* SQLite rarely calls the progress handler while it compiles. */
 	if (current.is_aborted != NULL && *current.is_aborted) {
@@ -301,6 +316,7 @@ void budget_exempt(void *memory)
 
 static void release(void *memory)
 {
+	probe.used_bytes -= heap_bytes(((struct header *)memory - 1)->bytes);
 	budget_exempt(memory);
 	free((struct header *)memory - 1);
 }

@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, member_sqlite, reindexing, sqlite_header
+from dbaccessor.backup import archive, member_sqlite, reindexing, source_file, sqlite_header
 from dbaccessor.backup.archive import Entry, Manifest
 from dbaccessor.client.aio.namespaces import CREATE_FENCE, FENCE
 from dbaccessor.client.aio.schema import LEDGER_TABLES
@@ -23,6 +23,7 @@ from dbaccessor.sql import column_types, internal_tables, page_check, statements
 from dbaccessor.sql.tokens import quoted, split
 
 _LARGE_BYTES = 16 << 20
+_OFFLINE = "stop every member and add --put-aside, which replaces all databases"
 
 
 def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path:
@@ -30,7 +31,7 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
     copy = folder / "import.sqlite"
     backup = folder / "import.tar"
     with _refusing(source):
-        _copy(source.resolve(), copy)
+        source_file.copy(source, copy)
         _refuse_missing_features(copy)
         _vacuum(name, copy)
         _check_and_adapt(copy)
@@ -51,8 +52,10 @@ def to_loadable(source: Path, folder: Path) -> Path:
     """Write a verified copy of `source` into `folder`, for `sql_dump`, and return it. Raises Refused or OSError."""
     copy = folder / "import.sqlite"
     with _refusing(source):
-        _copy(source.resolve(), copy)
+        _refuse_oversized(source)
+        source_file.copy(source, copy)
         _refuse_missing_features(copy)
+        _refuse_oversized(copy)  # The source's write-ahead log may have added pages.
         with closing(sqlite3.connect(copy, isolation_level=None)) as database:
             _refuse_unloadable(database)
         _check_and_adapt(copy)
@@ -83,41 +86,20 @@ def _refuse_missing_features(path: Path) -> None:
         )
 
 
+def _refuse_oversized(path: Path) -> None:
+    if (size := source_file.live_bytes(path)) > (limit := size_limits.MAX_DATABASE_BYTES):
+        raise errors.Refused(f"it has {size >> 20} MiB, and the limit is {limit >> 20} MiB: VACUUM it, or {_OFFLINE}")
+
+
 def _refuse_unloadable(database: sqlite3.Connection) -> None:
     """Raise Refused if loading the file's rows into a new database would fail, or give a different database."""
-    encoding, size = database.execute(
-        "SELECT encoding, (page_count - freelist_count) * page_size"
-        " FROM pragma_encoding, pragma_page_count, pragma_freelist_count, pragma_page_size"
-    ).fetchone()
-    remedy = "stop every member and add --put-aside, which replaces all databases"
+    (encoding,) = database.execute("PRAGMA encoding").fetchone()
     if encoding != "UTF-8":
-        raise errors.Refused(f"a running cluster would convert its {encoding} text, which changes its order: {remedy}")
-    if size > (limit := size_limits.MAX_DATABASE_BYTES):
-        raise errors.Refused(f"it has {size >> 20} MiB, and the limit is {limit >> 20} MiB: VACUUM it, or {remedy}")
+        raise errors.Refused(
+            f"a running cluster would convert its {encoding} text, which changes its order: {_OFFLINE}"
+        )
     if damage := page_check.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0]):
         raise errors.Refused(f"it is damaged: {damage}")
-
-
-def _copy(source: Path, copy: Path) -> None:
-    """Copy the committed contents of `source` without modifying it."""
-    try:
-        # Not immutable, because the source's write-ahead log may have committed rows.
-        with (
-            closing(sqlite3.connect(f"{source.as_uri()}?mode=ro", uri=True)) as original,
-            closing(sqlite3.connect(copy)) as database,
-        ):
-            database.execute("PRAGMA synchronous = OFF")  # The file is temporary.
-            # Unlike this, backup() would wait forever for a lock.
-            original.execute("BEGIN").execute("SELECT count(*) FROM sqlite_schema")
-            original.backup(database)
-    except sqlite3.OperationalError as error:
-        if error.sqlite_errorcode != sqlite3.SQLITE_READONLY_ROLLBACK:
-            raise
-        # A writer has crashed. Copy the hot journal too, so that SQLite rolls the copy back when it is opened.
-        for suffix in ("-journal", ""):
-            shutil.copyfile(f"{source}{suffix}", f"{copy}{suffix}")
-        with closing(sqlite3.connect(copy)) as database:
-            database.execute("SELECT count(*) FROM sqlite_schema")
 
 
 def _refuse_empty(database: sqlite3.Connection) -> None:

@@ -59,6 +59,13 @@ def load() -> ctypes.CDLL | None:
     return engine
 
 
+def limit_thread_memory(size_bytes: int) -> None:
+    """Make the engine's SQLite raise MemoryError once this thread has taken so much more memory. 0 lifts the limit."""
+    engine = load()
+    assert engine is not None
+    engine.dbaccessor_limit_thread_memory(ctypes.c_int64(size_bytes))
+
+
 class EngineSqlite:
     """A connection of the engine's SQLite, with sqlite3's four methods that define functions and collations.
 

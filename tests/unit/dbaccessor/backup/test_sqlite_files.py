@@ -165,29 +165,8 @@ def test_export_keeps_the_stored_types_if_the_original_ones_would_change_a_table
         assert database.execute("SELECT sql FROM sqlite_schema").fetchall() == [("CREATE TABLE t (a DATE(0))",)]
 
 
-def test_import_rolls_a_hot_journal_back_in_its_own_copy(tmp_path):
-    with connect(tmp_path / "live") as live:
-        live.executescript("CREATE TABLE t AS SELECT 'old' AS a, zeroblob(900000) AS b; PRAGMA cache_size = 1")
-        live.executescript("BEGIN; UPDATE t SET a = 'new', b = randomblob(900000)")
-        crashed = {suffix: (tmp_path / f"live{suffix}").read_bytes() for suffix in ("", "-journal")}
-    for suffix, content in crashed.items():
-        (tmp_path / f"crashed{suffix}").write_bytes(content)
-
-    with exported(sqlite_files.to_backup(tmp_path / "crashed", "main", MANIFEST, tmp_path), tmp_path) as database:
-        assert database.execute("SELECT a, b = zeroblob(900000) FROM t").fetchall() == [("old", 1)]
-    assert crashed == {suffix: (tmp_path / f"crashed{suffix}").read_bytes() for suffix in crashed}
-
-
-@pytest.mark.parametrize("suffixes", [("", "-wal"), ("", "-wal", "-shm")])
-def test_import_includes_the_commits_in_a_write_ahead_log(tmp_path, suffixes):
-    with connect(tmp_path / "live") as live:
-        live.executescript("CREATE TABLE t AS SELECT 'old' AS a; PRAGMA journal_mode = WAL; UPDATE t SET a = 'new'")
-        for suffix in suffixes:
-            (tmp_path / f"crashed{suffix}").write_bytes((tmp_path / f"live{suffix}").read_bytes())
-    (tmp_path / "link").symlink_to("crashed")
-
-    with exported(sqlite_files.to_backup(tmp_path / "link", "main", MANIFEST, tmp_path), tmp_path) as database:
-        assert database.execute("SELECT a FROM t").fetchall() == [("new",)]
+_STEPS = ", ".join(f"c{n + 1} AS (SELECT a FROM c{n} UNION ALL SELECT a FROM c{n})" for n in range(29))
+_DOUBLING = f"SELECT * FROM (WITH c0(a) AS (SELECT 1), {_STEPS} SELECT * FROM c29)"
 
 
 def _virtual(definition):
@@ -201,7 +180,8 @@ def _virtual(definition):
         ("CREATE TABLE t (a COLLATE [OWN] CHECK (own(a)))", ["collation own", "function own"]),
         ("CREATE TABLE t (a); CREATE INDEX i ON t (a COLLATE own) WHERE own(a)", ["function own", "collation own"]),
         ("CREATE TABLE t (a, b AS (own(a)))", ["function own"]),
-        ("CREATE TABLE t (a DEFAULT (one()), b DEFAULT (other()))", ["function other", "function one"]),
+        (f"CREATE TABLE t (a); CREATE TRIGGER g AFTER INSERT ON t BEGIN {_DOUBLING}; END", ["memory"]),
+        ("CREATE TABLE T (a); CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT own(1); END", ["function own"]),
         ("CREATE TABLE t (a, b); CREATE TRIGGER g AFTER UPDATE OF b ON t BEGIN SELECT own(1); END", ["function own"]),
         ("CREATE TABLE t (a); CREATE TRIGGER g AFTER DELETE ON t BEGIN SELECT lower(1, 2); END", ["function lower"]),
         (_virtual("vec0 (v)"), ["module vec0"]),
@@ -221,12 +201,29 @@ def test_what_members_lack_is_named_in_the_refusal_of_an_import_and_the_warning_
     assert has_facts(*sqlite_files.feature_warnings("main", source), *features)
 
 
-def test_import_accepts_the_functions_of_frameworks_and_any_function_in_a_view(tmp_path):
+def test_import_accepts_the_functions_of_frameworks_and_any_in_a_view_or_a_default(tmp_path):
     imported(
         tmp_path,
-        """CREATE TABLE t (a COLLATE NoCase CHECK (a REGEXP 'b'), b DEFAULT (uuidv4()), c DEFAULT 'own(1) COLLATE own');
-        CREATE VIEW v AS SELECT year(a) FROM t; CREATE VIRTUAL TABLE f USING fts5 (a, tokenize = porter)""",
+        f"""CREATE TABLE t (a COLLATE NoCase CHECK (a REGEXP 'b'), b DEFAULT (uuidv4()), c DEFAULT 'own() COLLATE own');
+        CREATE VIEW v AS SELECT year(a) FROM t; CREATE VIRTUAL TABLE f USING fts5 (a, tokenize = porter);
+        CREATE TABLE u (id NOT NULL DEFAULT (own())); CREATE VIEW nested AS {_DOUBLING}""",
     )
+
+
+def test_import_refuses_a_schema_that_a_member_could_not_hold(tmp_path, monkeypatch):
+    monkeypatch.setattr(size_limits, "MIN_STATEMENTS_BYTES", 4 << 20)
+
+    with pytest.raises(errors.Refused, match=with_facts("memory", "the schema")):
+        imported(tmp_path, f"CREATE VIEW v AS SELECT 1 IN {tuple(range(100_000))}")
+
+
+def test_an_oversized_file_is_refused_before_it_is_copied(tmp_path, monkeypatch):
+    source = awkward_content.write(tmp_path / "source", "CREATE TABLE t AS SELECT zeroblob(2000000)")
+    monkeypatch.setattr(size_limits, "MAX_DATABASE_BYTES", 1 << 20)
+
+    with pytest.raises(errors.Refused, match=with_facts("limit is 1 MiB")):
+        sqlite_files.to_loadable(source, tmp_path)
+    assert list(tmp_path.iterdir()) == [source]
 
 
 def unvacuumable(path):
