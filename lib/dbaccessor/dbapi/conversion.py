@@ -87,6 +87,25 @@ def convert(
     return tuple(values)
 
 
+def row_converter(
+    columns: Sequence[str], converters: Sequence[Converter | None]
+) -> Callable[[tuple[Any, ...]], tuple[Any, ...]]:
+    """Return a faster equivalent of `convert` for the default `text_factory`, which skips the other columns."""
+    converted_columns = [(index, converter) for index, converter in enumerate(converters) if converter is not None]
+
+    def convert_row(row: tuple[Any, ...]) -> tuple[Any, ...]:
+        if InvalidText in map(type, row):
+            return convert(row, columns, converters, str)
+        values = list(row)
+        for index, converter in converted_columns:
+            if (value := row[index]) is not None:
+                data = value if type(value) is bytes else str(value).encode()
+                values[index] = converter(data) if data else None
+        return tuple(values)
+
+    return convert_row
+
+
 @functools.lru_cache(maxsize=128)
 def native_cursor(columns: tuple[str, ...]) -> sqlite3.Cursor:
     """Return a cursor with these column names. `sqlite3.Row` only accepts names from a real sqlite3 cursor."""

@@ -73,7 +73,7 @@ class Cursor:
         self._rows: Iterator[Any] = iter(())
         self._columns: tuple[str, ...] = ()
         self._converters: list[conversion.Converter | None] = []
-        self._must_convert = False
+        self._convert_row: Callable[[tuple[Any, ...]], tuple[Any, ...]] | None = None
         self._closed = False
 
     @property
@@ -200,7 +200,7 @@ class Cursor:
                 self._columns = tuple(map(conversion.plain_name, rows.columns))
         self.description = _describe(self._columns)
         if isinstance(rows, Streamed | LargeRows) and self._streams:
-            self._must_convert = any(self._converters)
+            self._prepare_conversion(checks_text=False)
             self._rows = _stream(rows, self._connection, self._converters)
             return
         try:
@@ -208,7 +208,11 @@ class Cursor:
         except errors.DbAccessorError as error:
             raise self._connection._translate(error) from error
         is_valid = isinstance(rows, RowsWithValidText) or not _has_invalid_text(rows.rows)
-        self._must_convert = any(self._converters) or not is_valid
+        self._prepare_conversion(checks_text=not is_valid)
+
+    def _prepare_conversion(self, *, checks_text: bool) -> None:
+        is_needed = checks_text or any(self._converters)
+        self._convert_row = conversion.row_converter(self._columns, self._converters) if is_needed else None
 
     def _fetch_list(self, size: int | None) -> list[Any]:
         self._check_open()
@@ -219,9 +223,9 @@ class Cursor:
 
     def _values(self) -> Iterator[tuple[Any, ...]]:
         """Return the remaining rows as tuples, after applying the converters and `text_factory`."""
-        if self._must_convert or self._connection.text_factory is not str:
+        if self._connection.text_factory is not str:
             return map(self._convert, self._rows)
-        return self._rows
+        return self._rows if self._convert_row is None else map(self._convert_row, self._rows)
 
     def _apply_factory(self, rows: Iterator[tuple[Any, ...]]) -> Iterator[Any]:
         factory: Any = self.row_factory

@@ -19,7 +19,6 @@ from django.utils.functional import cached_property
 from dbaccessor import dbapi
 from dbaccessor.dbapi import connecting
 from dbaccessor.dqlite import udf_loader
-from dbaccessor.frameworks.django import converters
 from dbaccessor.frameworks.django.schema import SchemaEditor
 from dbaccessor.sql import internal_tables
 from dbaccessor.sql.parameters import Parameters
@@ -65,9 +64,6 @@ class Introspection(introspection.DatabaseIntrospection):
 
 
 class Operations(operations.DatabaseOperations):
-    def compiler(self, compiler_name: str) -> Any:
-        return converters.adapt_compiler(super().compiler(compiler_name))
-
     def _quote_params_for_last_executed_query(self, params: Sequence[object]) -> tuple[object, ...]:
         """Quote values for the debug log. Django would ask the database, which costs a request for each query."""
         with contextlib.closing(sqlite3.connect(":memory:")) as local:
@@ -114,13 +110,10 @@ class Client(client.BaseDatabaseClient):
 class Cursor(dbapi.Cursor):
     """A cursor that accepts Django's placeholders, `%s` and `%(name)s`."""
 
-    skips_converters = False
-
     def execute(self, sql: str, parameters: Parameters | None = None) -> dbapi.Cursor:
         if parameters is not None:
             sql = _convert_placeholders(sql, parameters)
-        with converters.disabled(self.connection) if self.skips_converters else contextlib.nullcontext():
-            return super().execute(sql, () if parameters is None else parameters)
+        return super().execute(sql, () if parameters is None else parameters)
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> dbapi.Cursor:
         parameter_sets = list(many)
@@ -144,7 +137,6 @@ class DatabaseWrapper(base.DatabaseWrapper):
     SchemaEditorClass = SchemaEditor
     connection: Any
     _rolled_back_to: str | None = None
-    skips_converters = False
 
     def get_connection_params(self) -> dict[str, Any]:
         name = self.settings_dict["NAME"] or connecting.DEFAULT_DATABASE
@@ -183,9 +175,7 @@ class DatabaseWrapper(base.DatabaseWrapper):
             return tuple(map(int, self.connection.execute("SELECT sqlite_version()").scalar().split(".")))
 
     def create_cursor(self, name: str | None = None) -> Any:
-        cursor = self.connection.cursor(Cursor)
-        cursor.skips_converters = self.skips_converters
-        return cursor
+        return self.connection.cursor(Cursor)
 
     def is_in_memory_db(self) -> bool:
         return False

@@ -69,7 +69,6 @@ RAW_DATES = """
 import datetime
 from django.db.backends.sqlite3 import base
 from django.db.models.expressions import RawSQL
-from dbaccessor.dbapi import conversion
 
 class Event(models.Model):
     moment = models.DateTimeField(null=True)
@@ -94,13 +93,20 @@ assert first.extra(select={"raw": "day"}).get().raw == moment.date()
 assert first.annotate(raw=RawSQL("day", ())).get().raw == moment.date()
 assert Event.objects.raw("SELECT id, day AS raw FROM app_event")[0].raw == moment.date()
 
-conversion.find_converter = None  # The ORM's own queries must not need it.
+class Legacy(models.Model):
+    day = type("DayField", (models.Field,), {"db_type": lambda self, connection: "date"})()
+    done = models.Field()
+    moment = models.TextField()
+    class Meta:
+        app_label, db_table, managed = "app", "app_event", False
+
+assert Legacy.objects.values_list("day", "moment").get(pk=1) == (moment.date(), moment)
+assert Legacy.objects.get(pk=1).done is True
 assert list(first.values_list("day", "clock", "done").iterator()) == [(moment.date(), moment.time(), True)]
 Event.objects.create()
 """
 PREFETCH = """
 import datetime
-from dbaccessor.dbapi import conversion
 
 class Tag(models.Model):
     class Meta:
@@ -121,7 +127,6 @@ with connection.schema_editor() as editor:
     editor.create_model(Day)
 Day.objects.create(day=datetime.date(2026, 1, 2)).tags.create(pk=7)
 
-conversion.find_converter = None
 assert [tag.pk for tag in Day.objects.prefetch_related("tags").get().tags.all()] == [7]
 """
 LIKE_SQLITE3 = """
