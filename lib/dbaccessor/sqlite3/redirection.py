@@ -24,7 +24,7 @@ from dbaccessor.dbapi import exceptions
 from dbaccessor.dbapi.pragma_answers import WAIT_SECONDS
 from dbaccessor.embedded import launcher
 from dbaccessor.sql import statements
-from dbaccessor.sqlite3 import bypasses, connecting, file_operations, files, marker, open_files
+from dbaccessor.sqlite3 import bypasses, connecting, cursor_class, file_operations, files, marker, open_files
 from dbaccessor.sqlite3.redirected_path import PROBE_SECONDS, RedirectedPath
 from dbaccessor.standalone import DEFAULT_DATABASE, settings
 from dbaccessor.standalone.program import clusters
@@ -40,7 +40,7 @@ _CONNECTION_OPTIONS: Final = frozenset(
 )
 
 _lock: Final = threading.RLock()
-# While any file is redirected, this holds each original function and its replacement.
+# While any file is redirected, this holds each original function or class, and its replacement.
 _patches: Final[list[tuple[object, object]]] = []
 
 
@@ -106,6 +106,7 @@ def redirect(
             raise
         if not _patches:
             _patches.append((sqlite3.connect, _wrap_connect(sqlite3.connect)))
+            _patches.append((sqlite3.Cursor, cursor_class.Cursor))
             _patches.append((shutil.copyfileobj, file_operations.wrap_copyfileobj(shutil.copyfileobj)))
             for original, replacement in _patches:
                 _replace_in_modules(original, replacement)
@@ -199,7 +200,8 @@ def _wrap_connect(original: Callable[..., sqlite3.Connection]) -> Callable[..., 
 
 
 def _replace_in_modules(old: object, new: object) -> None:
-    """Replace a function in its module, and wherever an import statement has copied it."""
+    """Replace a function or class in its module, and wherever an import statement has copied it."""
     for module_name, module in sys.modules.copy().items():
-        if type(module) is types.ModuleType and module_name != "_sqlite3":  # Any access would load a lazy module.
+        # Any access would load a lazy module.
+        if type(module) is types.ModuleType and module_name not in ("_sqlite3", cursor_class.__name__):
             vars(module).update({name: new for name, value in vars(module).copy().items() if value is old})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _sqlite3  # `redirect` replaces `sqlite3.Cursor`.
 import contextlib
 import importlib
 import sqlite3
@@ -52,7 +53,7 @@ class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[mis
         self._transactions.settings.repeats_tuning = True
 
     def cursor(self, factory: Callable[[Any], Any] = Cursor) -> Any:  # type: ignore[override]
-        return super().cursor(subclasses.rebased(factory, sqlite3.Cursor, Cursor))
+        return super().cursor(subclasses.rebased(factory, _sqlite3.Cursor, Cursor))
 
     def iterdump(self, **options: Any) -> Iterator[str]:  # type: ignore[override]
         """Return the database as SQL text. sqlite3 does that in Python, with ordinary queries."""

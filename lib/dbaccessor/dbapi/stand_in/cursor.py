@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import _sqlite3  # `redirect` replaces `sqlite3.Cursor`.
 import contextlib
 import functools
 import re
@@ -85,16 +86,16 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
         super().close()
 
     def _initialize_c_part(self, database: sqlite3.Connection) -> Cursor:
-        sqlite3.Cursor.__init__(self, database)
+        _sqlite3.Cursor.__init__(self, database)
         return self
 
     def _name_columns_in_c_part(self) -> None:
         if self._closed_database is None:
-            sqlite3.Cursor.execute(self, _query_with(self._columns))
+            _sqlite3.Cursor.execute(self, _query_with(self._columns))
             return
         with contextlib.closing(self._closed_database) as database:
             EmptyDatabase.__init__(database)
-            sqlite3.Cursor.execute(self, _query_with(self._columns))
+            _sqlite3.Cursor.execute(self, _query_with(self._columns))
 
     def _check_open(self) -> None:
         self._check_initialized()

@@ -10,7 +10,8 @@ from typing import Any, Final
 
 REMEDY: Final = (
     "On a cluster, a subclass must call super() instead of the methods of sqlite3.Cursor or sqlite3.Connection,"
-    " or its module must use `from dbaccessor import sqlite3`."
+    " or its module must use `from dbaccessor import sqlite3`. For a cursor, it is enough to call redirect before"
+    " importing that module."
 )
 _QUERY_METHODS: Final = ("execute", "executemany", "executescript", "fetchone", "fetchmany", "fetchall")
 
