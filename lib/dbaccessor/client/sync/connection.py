@@ -124,6 +124,9 @@ class SyncConnection(BaseConnection):
         self.has_failed = True
         return f"{self.name}: {error}"
 
+    def is_statement_too_slow(self) -> bool:
+        return self.led_at > self.asked_at
+
     def note_progress(self, deadline_seconds: float) -> None:
         super().note_progress(deadline_seconds)
         self._deadline = time.monotonic() + deadline_seconds
@@ -194,8 +197,8 @@ class SyncConnection(BaseConnection):
 
     def _check_slow(self) -> None:
         self.slow_log.check()
-        self._check_deadline()
         if (leader := self._find_leader()) == self.name:
             self.led_at = time.monotonic()
-        elif pool.is_lost(leader, time.monotonic() - self.led_at):
+        self._check_deadline()
+        if leader != self.name and pool.is_lost(leader, time.monotonic() - self.led_at):
             raise Disconnected(f"it is not responding, and {leader or 'no member'} is the leader")

@@ -103,6 +103,7 @@ class Session:
         A signal handler may also raise during the cleanup, so the cleanup runs a second time, and again before the next
         step.
         """
+        began_at = time.monotonic()
         try:
             self._clean_up()
             try:
@@ -112,6 +113,9 @@ class Session:
         except BaseException as error:
             self._clean_up()
             stalls.annotate(error, self._client.connector)
+            is_not_resent = isinstance(error, errors.NotReady) and error.code == errors.NOT_RESENT
+            if is_not_resent and time.monotonic() - began_at >= (seconds := self._limits.statement_seconds):
+                error.args = (f"{error}: the statement exceeded statement_seconds ({seconds:g} s)",)
             raise
 
     def _clean_up(self) -> None:
@@ -189,17 +193,13 @@ class Session:
         """Make one attempt at a confirmed query outside a transaction."""
         route = self._route
         connection = route.borrow(deadline, writes=False)
-        ends_at = route.statement_deadline()
         try:
-            outcome = await route.leader_check.run(connection, call, ends_at, self._limits.wait_seconds)
-        except (errors.NotReady, errors.NotLeader) as error:
+            outcome = await route.leader_check.run(
+                connection, call, route.statement_deadline(), self._limits.wait_seconds
+            )
+        except (errors.NotReady, errors.NotLeader):
             self._client.discard_connections_to(connection.name)
             route.close_borrowed()
-            seconds = self._limits.statement_seconds
-            # If the member was still the leader, the query itself is slow, and a retry would take just as long.
-            if connection.has_timed_out and connection.led_at > connection.asked_at and time.monotonic() >= ends_at:
-                problem = f"{error}: the query exceeded statement_seconds ({seconds:g} s)"
-                raise errors.NotReady(problem, code=errors.NOT_RESENT) from error
             raise
         route.release(connection)
         return outcome
@@ -245,6 +245,7 @@ class Session:
 
     def _note_failure(self, transaction: SyncTransaction, error: errors.DbAccessorError) -> None:
         transaction.failure = str(error)
+        transaction.is_rejected = isinstance(error, errors.Refused) and not isinstance(error, errors.LATER)
         if self.policy.ends_at_or_rollback and isinstance(error, errors.ConstraintFailed) and transaction.holds_lock():
             self._roll_back()  # SQLite itself has ended the transaction, as OR ROLLBACK asks.
 

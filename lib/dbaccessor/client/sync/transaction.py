@@ -11,6 +11,8 @@ from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.transaction_state import TransactionState
 from dbaccessor.sql.statements import Statement
 
+_SQLITE_ABORT_ROLLBACK = 516
+
 
 @dataclass(eq=False, kw_only=True)
 class SyncTransaction(TransactionState):
@@ -21,6 +23,8 @@ class SyncTransaction(TransactionState):
     """The transaction on the leader. None until it has the write lock, and after it has ended."""
     failure: str | None = None
     """Why it cannot continue. Each statement sets this in advance, so that an exception cannot skip it."""
+    is_rejected: bool = False
+    """Whether the failure is that of one of its statements, so that a retry would fail in the same way."""
     unsent_savepoints: list[Statement] = field(default_factory=list)
     """The savepoints that a deferred transaction has set before its first write."""
 
@@ -44,7 +48,10 @@ class SyncTransaction(TransactionState):
         return self.replayable is not None  # It may have just ended, and released its connection for that reason.
 
     def check_alive(self) -> None:
-        """Raise NotReady if the transaction is lost, so that a later statement does not silently begin a new one."""
+        """Raise an error if the transaction is lost, so that a later statement does not silently begin a new one."""
+        if self.is_rejected:
+            problem = f"the transaction was rolled back after an error, so call rollback(): {self.failure}"
+            raise errors.Refused(problem, code=_SQLITE_ABORT_ROLLBACK)
         connection = None if self.replayable is None else self.replayable.connection
         if (
             connection is not None

@@ -45,7 +45,7 @@ class WireConnection:
         self.led_at = 0.0  # The last time at which the node is known to have been the leader.
         self.slow_log = SlowLog()
 
-    # A driver must implement the next six methods, and may override the three after them.
+    # A driver must implement the next six methods, and may override the four after them.
 
     async def reserve(self, changes: bool, deadline_seconds: float | None) -> None:
         """Wait until no other request is pending, and start the deadline. Close the connection if the peer has."""
@@ -70,6 +70,10 @@ class WireConnection:
 
     def explain(self, error: Exception) -> str:
         return str(error) or type(error).__name__
+
+    def is_statement_too_slow(self) -> bool:
+        """Return whether a statement timed out on a live leader, and so would take just as long if it were resent."""
+        return False
 
     def check_result_size(self) -> None:
         """Raise Refused if the rows received so far are too large to keep in memory."""
@@ -204,6 +208,8 @@ class _Conversation(NamedTuple):
                 " the cause, so it was not resent to the next leader: check it before retrying",
                 code=errors.NOT_RESENT,
             )
+        if self.is_statement and self.connection.has_timed_out and self.connection.is_statement_too_slow():
+            return error_class(self.connection.explain(error), code=errors.NOT_RESENT)
         translated = error_class(self.connection.explain(error))
         if self.is_statement and not self.connection.has_timed_out:
             translated.connection_loss = errors.ConnectionLoss(self.connection.answered_at, time.monotonic())

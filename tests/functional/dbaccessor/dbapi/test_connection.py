@@ -82,8 +82,9 @@ def test_after_sqlite_has_rolled_back_nothing_runs_until_rollback(db):
         db.execute("INSERT OR ROLLBACK INTO t (name) VALUES ('a')")
 
     for call in (lambda: db.execute(INSERT, ("b",)), db.commit):
-        with pytest.raises(dbapi.Unavailable, match="was rolled back"):
+        with pytest.raises(dbapi.OperationalError, match="was rolled back") as raised:
             call()
+        assert not isinstance(raised.value, dbapi.Unavailable)
 
     assert names(db) == []
 
@@ -253,12 +254,14 @@ def test_a_query_ends_at_its_limit(empty):
         db.execute(endless)
 
 
-def test_a_query_that_has_used_up_its_time_on_a_live_leader_is_not_repeated(empty):
+@pytest.mark.parametrize("options", [{}, {"autocommit": True}])
+@pytest.mark.parametrize("head", ["", "CREATE TABLE u AS", "INSERT INTO t (name)"])
+def test_a_statement_that_has_used_up_its_time_on_a_live_leader_is_not_resent(db, empty, options, head):
     endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
-    db = dbaccessor.connect(**empty, statement_seconds=1, wait_seconds=3600)
+    limited = dbaccessor.connect(**empty, statement_seconds=0.1, wait_seconds=3600, timeout=3600, **options)
 
-    with pytest.raises(dbapi.Unavailable, match=r"exceeded statement_seconds \(1 s\)"):
-        db.execute(endless)
+    with contextlib.closing(limited), pytest.raises(dbapi.Unavailable, match=r"exceeded statement_seconds \(0.1 s\)"):
+        limited.execute(f"{head} {endless}")
 
 
 def test_a_query_does_not_wait_for_minutes_on_a_frozen_leader(alone, empty, monkeypatch):

@@ -244,8 +244,9 @@ def test_a_runaway_write_of_a_blocking_client_ends_its_transaction_early(tmp_pat
         with pytest.raises(dbapi.OperationalError, match="too large to replicate"):
             db.execute(f"{NUMBERS} INSERT INTO t SELECT zeroblob(1000) FROM n", [20_000])
 
-        with pytest.raises(dbapi.Unavailable, match="call rollback"):
+        with pytest.raises(dbapi.OperationalError, match="call rollback.*too large") as raised:
             db.execute("INSERT INTO t VALUES (1)")
+        assert not isinstance(raised.value, dbapi.Unavailable) and "retry" not in str(raised.value)
         db.rollback()
         db.executescript("INSERT INTO t VALUES (2)")
         assert db.execute("SELECT b FROM t").fetchall() == [(2,)]
