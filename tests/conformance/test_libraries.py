@@ -80,11 +80,11 @@ def test_aiosqlite(tmp_path):
             db.row_factory = aiosqlite.Row
             db.isolation_level = "IMMEDIATE"
             await db.create_function("twice", 1, lambda n: 2 * n)
-            await db.set_progress_handler(lambda: 0, 1000)
             await db.execute("CREATE TABLE t (n)")
             cursor = await db.execute("INSERT INTO t VALUES (21)")
             assert (cursor.lastrowid, cursor.rowcount, db.total_changes, db.in_transaction) == (1, 1, 1, True)
             await db.commit()
+            await db.set_progress_handler(lambda: 0, 1000)
             async with db.execute("SELECT twice(n) AS answer FROM t") as cursor:
                 assert [row["answer"] async for row in cursor] == [42]
             assert 'INSERT INTO "t" VALUES(21);' in [line async for line in db.iterdump()]

@@ -8,7 +8,13 @@ from __future__ import annotations
 
 import random
 import types
+from collections.abc import Callable, Collection
 from typing import Final
+
+from dbaccessor.dbapi import rewriting
+from dbaccessor.dbapi.exceptions import REMOTE, NotSupportedError
+from dbaccessor.sql import internal_tables
+from dbaccessor.sql.rows import Rows
 
 DJANGO_MODULE: Final = "django.db.backends.sqlite3._functions"
 
@@ -34,6 +40,27 @@ _OF_DJANGO: Final = """
 _DJANGO_NAMES: Final = frozenset(_OF_DJANGO.split())
 _NAMES: Final = _DJANGO_NAMES | frozenset(_OF_SQLITE.split())
 _PREFIXES: Final = ("django_", "fts3", "fts5", "geopoly_", "ha_controller_", "sqlite_")
+_COLLATIONS: Final = ("BINARY", "NOCASE", "RTRIM")
+
+
+def is_collation(name: str) -> bool:
+    return str.upper(name) in _COLLATIONS
+
+
+def check_schema(query: Callable[..., Rows], names: Collection[str]) -> None:
+    """Raise NotSupportedError if the schema uses one of these built-ins, whose names are in upper case.
+
+    A statement can then use the built-in without naming it, as through a column, an index, a view or a trigger.
+    """
+    if not names:
+        return
+    mentions = " OR ".join(["instr(upper(sql), ?)"] * len(names))
+    for dependent, sql in query(f"SELECT name, sql FROM sqlite_schema WHERE {mentions}", *sorted(names)):
+        is_internal = internal_tables.is_own(sql) or internal_tables.is_internal_trigger(sql)
+        if not is_internal and (name := rewriting.called(sql, names)):
+            raise NotSupportedError(
+                f"{dependent} would keep using the built-in {name}, because {REMOTE}: remove yours, or rename it"
+            )
 
 
 def is_overridden_by(name: str, implementation: object) -> bool:

@@ -12,7 +12,7 @@ from typing import Final
 from dbaccessor.dbapi import pragmas, rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dbapi.rewriting import Edit
-from dbaccessor.sql import tokens
+from dbaccessor.sql import internal_tables, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.tokens import Token
 
@@ -51,7 +51,8 @@ class CaseSensitiveLike(rewriting.Rewrite):
 def check_schema(query: Callable[[str], Rows]) -> None:
     """Raise NotSupportedError if a schema definition uses LIKE."""
     for name, sql in query(_SCHEMA_WITH_LIKE):
-        _check_definition(name, tokens.split(sql))
+        if not internal_tables.is_internal_trigger(sql):
+            _check_definition(name, tokens.split(sql))
 
 
 def _check_definition(name: str, sql_tokens: Sequence[Token]) -> None:

@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import functools
 import logging
+import math
 from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
-from dbaccessor.dbapi import built_ins, exceptions, regexp, rewriting
+from dbaccessor.dbapi import built_ins, exceptions, regexp
 from dbaccessor.dbapi.exceptions import REMOTE
 from dbaccessor.dbapi.rules import Rules
 from dbaccessor.dbapi.runner import Runner
-from dbaccessor.sql import internal_tables
 from dbaccessor.sql.rows import Rows
 
 log = logging.getLogger(__name__)
 
 _EXPORT: Final = "the database is not in this process; use `dbaccessor export`"
-_MENTIONS: Final = (
-    f"SELECT name, sql FROM sqlite_schema WHERE instr(upper(sql), ?) AND name NOT IN ({internal_tables.NAMES})"
-)
 
 
 def _unsupported(name: str, reason: str) -> Callable[..., NoReturn]:
@@ -88,18 +85,17 @@ class Extensions:
 
     def create_collation(self, name: str, callback: object, /) -> None:
         """Define a collation, which only local reads can use. It cannot replace a built-in one that a column uses."""
-        if callback is not None and str.upper(name) in ("BINARY", "NOCASE", "RTRIM"):
-            self._refuse_if(name.upper() == "BINARY", "replacing the collation BINARY")
-            self._refuse_if_in_schema(name)
+        self._refuse_if(callback is not None and str.upper(name) == "BINARY", "replacing the collation BINARY")
         self._define("create_collation", name, callback)
 
     def set_authorizer(self, authorizer_callback: object) -> None:
         self._refuse_if(authorizer_callback is not None, "an authorizer")
 
     def set_progress_handler(self, progress_handler: object, n: int) -> None:
-        """Accept the handler but never call it. Use `statement_seconds` to limit a query's running time."""
+        """Accept the handler but never call it. Writes are rejected while it is set, because it cannot cancel them."""
         self._check_open()
-        if progress_handler is not None:
+        self._runner.preparer.has_progress_handler = progress_handler is not None and n > 0
+        if self._runner.preparer.has_progress_handler:
             _warn_of_progress_handler()
 
     def enable_load_extension(self, enable: bool, /) -> None:
@@ -112,24 +108,21 @@ class Extensions:
     def _query(self, sql: str, *values: str) -> Rows:
         raise NotImplementedError
 
-    def _refuse_if_in_schema(self, name: str) -> None:
-        """Refuse to replace a built-in that a statement may use without naming it, as through a column or a trigger."""
-        if dependent := self._user_in_schema(name):
-            raise exceptions.NotSupportedError(
-                f"{dependent} would keep using the built-in {name}, because {REMOTE}: remove yours, or rename it"
-            )
-
-    def _user_in_schema(self, name: str) -> str | None:
-        """Return the name of a table, index, view or trigger that uses this function or collation."""
-        rows = self._query(_MENTIONS, name.upper())
-        return next((dependent for dependent, sql in rows if rewriting.called(sql, {name.upper()})), None)
-
     def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
         self._check_open()
-        is_replaced = str.upper(name) == regexp.REGEXP and regexp.is_known(implementation)
-        if method != "create_collation" and built_ins.is_overridden_by(name, implementation) and not is_replaced:
-            self._refuse_if_in_schema(name)
+        key = str.upper(name)
+        if method == "create_collation":
+            replaces_built_in = implementation is not None and built_ins.is_collation(name)
+        else:
+            is_members = key == regexp.REGEXP and regexp.is_known(implementation)
+            replaces_built_in = built_ins.is_overridden_by(name, implementation) and not is_members
+        if replaces_built_in:
+            built_ins.check_schema(self._query, {key})
         self._runner.functions.define(method, name, implementation, *count, **options)
+        # SQLAlchemy defines this `floor` on every connection. Its values equal SQLite's, so it needs no further checks.
+        if replaces_built_in and (key, implementation) != ("FLOOR", math.floor):
+            self._rules.transactions.replaced_built_ins.add(key)
+        self._rules.transactions.replaced_built_ins &= self._runner.functions.names
 
     def _refuse_if(self, condition: bool, feature: str) -> None:
         self._check_open()

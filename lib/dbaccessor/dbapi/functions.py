@@ -81,6 +81,7 @@ class Functions:
     def _run_on_replica(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         assert self._local is not None
         self._transactions.check_temporary_names(statement)
+        self._transactions.check_schema(statement)
         definitions = tuple(self._definitions.values())
         run = functools.partial(self._local.run_on_replica, statement, values, definitions)
         # A function may use its connection while it runs, but not in the middle of the transaction's statement.

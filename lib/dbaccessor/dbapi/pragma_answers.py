@@ -2,15 +2,36 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from dbaccessor.dbapi import case_sensitive_like, pragmas
-from dbaccessor.dbapi.rewriting import Answer
+from dbaccessor.dbapi.exceptions import NotSupportedError
+from dbaccessor.dbapi.rewriting import Answer, Edit, Rewrite
 from dbaccessor.dbapi.rules import Rules
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.sql import statements
 from dbaccessor.sql.rows import Rows
+from dbaccessor.sql.tokens import Token
 
 WAIT_SECONDS: Final = 10
+
+
+class PragmaTables(Rewrite):
+    """Rejects the table-valued form of a per-connection pragma, which would describe a pooled connection."""
+
+    triggers = tuple(f"pragma_{name}" for name in pragmas.SETTINGS)
+    sees_definitions = True
+
+    def applies_to(self, sql: str) -> bool:
+        return not statements.read(sql).counts_rows  # The connection that runs a write has been sent the settings.
+
+    def edits(self, sql: str, found: Sequence[Token]) -> Iterable[Edit]:
+        for token in found:
+            if (table := token.text.lower()) in self.triggers:
+                pragma = table.removeprefix("pragma_")
+                raise NotSupportedError(f"{table} cannot report this connection's setting: execute PRAGMA {pragma}")
+        return ()
 
 
 class PragmaAnswers(Answer):

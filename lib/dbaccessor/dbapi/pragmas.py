@@ -18,6 +18,8 @@ NO_ROWS: Final = Rows((), ())
 _SWITCHES: Final = ("case_sensitive_like", "foreign_keys", "query_only", "writable_schema")
 # These act on the leader's connection that runs a transaction. Each transaction begins with those that are on.
 _FOR_TRANSACTIONS: Final = ("defer_foreign_keys", "legacy_alter_table", "recursive_triggers", "secure_delete")
+SETTINGS: Final = ("defer_foreign_keys", "foreign_keys", "secure_delete")
+"""The connection's own settings whose tables `dbaccessor.sql.statements` accepts, as in `pragma_foreign_keys`."""
 # These never change a result. Like SQLite when it cannot change a setting, they report the value in effect.
 _TUNING: Final[dict[str, int | str]] = {
     **dict.fromkeys(("analysis_limit", "auto_vacuum", "cache_spill", "cell_size_check", "checkpoint_fullfsync"), 0),
@@ -55,7 +57,11 @@ _LEVELS: Final[dict[str, tuple[str, ...]]] = {
     "synchronous": ("off", "normal", "full", "extra"),
     "temp_store": ("default", "file", "memory"),
 }
-_FORM: Final = re.compile(r"pragma (?:main \. )?(\w+)(?: = ((?:[-+] )?[\w.-]+)| \( ((?:[-+] )?[\w.-]+) \))?", re.ASCII)
+_VALUE: Final = r"((?:[-+] )?[\w.-]+)"
+# SQLite ignores the schema of the foreign key pragmas.
+_FORM: Final = re.compile(
+    rf"pragma (?:main \. |temp \. (?=\w*foreign_keys))?(\w+)(?: = {_VALUE}| \( {_VALUE} \))?", re.ASCII
+)
 
 
 @dataclass(frozen=True)

@@ -32,6 +32,7 @@ class Preparer:
         self.limits = Limits()
         self.check_write: Callable[[Statement], None] | None = None
         """Called before each write is sent, and may reject it."""
+        self.has_progress_handler = False
         self._functions = functions
         self._answers = self._make_answers(rules)
         self._rewrites = self._make_rewrites(rules)
@@ -92,6 +93,7 @@ class Preparer:
             counters.CounterCalls(transactions.read_counters, transactions.has_inserted),
             case_sensitive_like.CaseSensitiveLike(transactions.settings),
             dumps.Unistr(),
+            pragma_answers.PragmaTables(),
             *self._functions.substitutes,
         ]
 
@@ -103,6 +105,11 @@ class Preparer:
             raise exceptions.OperationalError("too many SQL variables")
         if self._functions.names:
             self._functions.check_python_call(statement)
+        if self.has_progress_handler and statement.kind is Kind.WRITE:
+            raise exceptions.NotSupportedError(
+                f"a progress handler cannot cancel a write, because {exceptions.REMOTE}: call"
+                " set_progress_handler(None, 0) first, and set statement_seconds to limit the write's running time"
+            )
         if self.check_write is not None and statement.kind is Kind.WRITE:
             self.check_write(statement)
         return statement

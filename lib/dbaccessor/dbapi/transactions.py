@@ -10,7 +10,7 @@ from typing import Final, Protocol, cast, runtime_checkable
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
 from dbaccessor.client.transaction_state import Policy, TransactionState, savepoints_after
-from dbaccessor.dbapi import pragmas, temporary_names
+from dbaccessor.dbapi import built_ins, case_sensitive_like, pragmas, temporary_names
 from dbaccessor.dbapi.counters import Counters
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dqlite.protocol.calls import Call
@@ -78,11 +78,12 @@ class _Record:
     has_temporary: bool = False
     """Whether it has created a temporary table, view or trigger."""
     hidden_names: temporary_names.Names = frozenset()
-    """The permanent tables and views that its temporary ones hide, and its temporary triggers on permanent tables."""
+    """The temporary objects that later transactions could miss (`temporary_names.QUERY`)."""
     committed_names: temporary_names.Names = frozenset()
     """What `hidden_names` was when sqlite3 would last have committed."""
     freed_names: temporary_names.Names = frozenset()
-    """The objects of earlier transactions that it has dropped. A rollback would bring them back in SQLite."""
+    """The objects of earlier transactions that it has removed. A rollback would bring them back in SQLite."""
+    has_checked_schema: bool = False
 
 
 class Transactions:
@@ -98,6 +99,8 @@ class Transactions:
     def __init__(self, session: Session, policy: Policy) -> None:
         self.settings = pragmas.Settings()
         self.counters = Counters()
+        self.replaced_built_ins: set[str] = set()
+        """The upper-case names of the built-in functions and collations that the program has replaced."""
         self._session = session
         self._policy = policy
         self._record = _Record()  # For the open transaction, or else the last one.
@@ -145,7 +148,7 @@ class Transactions:
 
     def protect_shadowed_tables(self) -> None:
         """Protect the tables that are hidden now, even if the transaction is rolled back (`temporary_names`)."""
-        self._record.committed_names = self._record.hidden_names
+        self._record.committed_names = frozenset(name for name in self._record.hidden_names if name[0] != "rows")
         self._record.freed_names = frozenset()
 
     def commit(self) -> None:
@@ -159,8 +162,11 @@ class Transactions:
             self.check_last_commit()
             return
         record = self._record
+        if record.hidden_names:
+            record.committed_names = temporary_names.without_empty_tables(record.hidden_names, self._query_unchecked)
+        else:
+            record.committed_names = frozenset()
         record.commit_error = _INTERRUPTED_COMMIT
-        record.committed_names = record.hidden_names
         try:
             self.wait_for(self._session.commit)
         except errors.DbAccessorError as error:
@@ -231,7 +237,7 @@ class Transactions:
         if statement.kind is Kind.SAVEPOINT and (self._record.savepoints or not transaction.is_open):
             return self._run_savepoint(statement)
         try:
-            if statement.kind is Kind.WRITE and not transaction.is_open and self.settings.unsent({}):
+            if statement.kind is Kind.WRITE and not transaction.is_open and self._needs_preamble():
                 result = self._begin_with(statement, values, commits=True)
             else:
                 result = self._send(statement, values)
@@ -279,6 +285,27 @@ class Transactions:
         """Reject a statement that SQLite would run with a temporary object of an earlier transaction."""
         self._temporary_names.check(statement, self._record.hidden_names if self.is_open else frozenset())
 
+    def check_schema(self, statement: Statement) -> None:
+        """Reject a statement if the schema uses something that this connection has redefined.
+
+        Any connection may change the schema at any time, so this is checked again in each transaction.
+        """
+        is_checked = self.is_open and self._record.has_checked_schema
+        if not self._redefines_built_ins() or is_checked or not statement.uses_schema:
+            return
+        if statement.verb not in ("DROP", "PRAGMA"):
+            built_ins.check_schema(self._query_unchecked, self.replaced_built_ins)
+            if self.settings.values["case_sensitive_like"]:
+                case_sensitive_like.check_schema(self._query_unchecked)
+            self._record.has_checked_schema = True
+
+    def _redefines_built_ins(self) -> bool:
+        return bool(self.replaced_built_ins or self.settings.values["case_sensitive_like"])
+
+    def _needs_preamble(self) -> bool:
+        """Return whether other statements must precede a write in its transaction."""
+        return self._redefines_built_ins() or bool(self.settings.unsent({}))
+
     def _check_write(self, statement: Statement) -> None:
         is_open = self._session.transaction.is_open
         self.check_writable()
@@ -300,23 +327,27 @@ class Transactions:
         # The settings concern only writes, so a snapshot does not need them.
         if transaction.is_open and (transaction.expects_write or not transaction.is_deferred):
             self._send_pragmas()
+        self.check_schema(statement)
         result = self.wait_for(self._session.run, statement, values)
-        if statement.verb in _MAY_CHANGE_SCHEMA:
+        if statement.verb in _MAY_CHANGE_SCHEMA or statement.verb == "DELETE":
             self._note_temporary_names(statement)
         return result
 
     def _note_temporary_names(self, statement: Statement) -> None:
         record = self._record
         record.has_temporary |= statement.verb == "CREATE" and statement.temporary
-        if statement.verb == "DROP":
-            freed_names = self._temporary_names.note_drop(statement)
+        if statement.verb in ("DROP", "DELETE"):
+            freed_names = self._temporary_names.note_removal(statement)
             if self.is_open:
                 record.freed_names |= freed_names
         elif statement.verb == "ROLLBACK":  # The savepoint may be older than the DROP.
             self._temporary_names.expire(record.freed_names)
-        if self.is_open and record.has_temporary:
-            hidden = self.wait_for(self._session.run, statements.read(temporary_names.HIDDEN_QUERY), ())
-            record.hidden_names = frozenset((kind, name.upper()) for kind, name in hidden.returned)
+        if self.is_open and record.has_temporary and statement.verb != "DELETE":
+            rows = self._query_unchecked(temporary_names.QUERY)
+            record.hidden_names = frozenset((kind, temporary_names.fold(name)) for kind, name in rows)
+
+    def _query_unchecked(self, sql: str, *values: Value) -> Rows:
+        return self.wait_for(self._session.run, statements.read(sql), values).returned
 
     def _begin_with(self, statement: Statement, values: tuple[Value, ...], *, commits: bool = False) -> Result:
         """Begin a transaction, and run its first statement. After any exception, no transaction is open."""

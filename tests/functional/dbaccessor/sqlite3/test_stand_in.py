@@ -235,7 +235,7 @@ def test_another_thread_may_do_what_sqlite3_lets_it_do(connect):
         assert list(story(connect())) == list(story(local))
 
 
-def test_a_progress_handler_is_ignored_with_one_warning(connect, caplog):
+def test_a_query_ignores_a_progress_handler_with_one_warning(connect, caplog):
     extensions._warn_of_progress_handler.cache_clear()
     db = connect()
 
@@ -244,6 +244,22 @@ def test_a_progress_handler_is_ignored_with_one_warning(connect, caplog):
 
     assert db.execute("SELECT 1").fetchall() == [(1,)]
     assert caplog.text.count("the progress handler will never be called") == 1
+
+
+@pytest.mark.parametrize(("handler", "steps"), [(None, 1), (bool, 0)])
+def test_writes_are_rejected_until_the_progress_handler_is_removed(connect, handler, steps):
+    db = connect()
+    db.executescript("CREATE TABLE t AS SELECT 1 AS a")
+
+    db.set_progress_handler(lambda: True, 1000)
+
+    for call in (db.execute, db.executescript, lambda sql: db.executemany(sql, [()] * 3)):
+        with pytest.raises(sqlite3.NotSupportedError, match="progress handler"):
+            call("DELETE FROM t")
+    with pytest.raises(sqlite3.NotSupportedError, match="progress handler"):
+        db.executescript("BEGIN; DELETE FROM t WHERE a = 1; DELETE FROM t WHERE a = 2")
+    db.set_progress_handler(handler, steps)
+    assert db.execute("DELETE FROM t").rowcount == 1
 
 
 def test_bad_definition_fails_immediately(connect):

@@ -166,6 +166,18 @@ CHANGES = (
         "tests/functional/dbaccessor/dbapi/like_sqlite3/test_functions.py::test_a_function_that_the_schema_calls_cannot_be_replaced",
     ),
     Change(
+        "a later index uses a built-in function that the program has replaced",
+        "dbaccessor.dbapi.transactions:Transactions.check_schema",
+        "lambda self, statement: None",
+        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_functions.py::test_no_statement_uses_a_later_index_with_a_built_in_that_was_replaced",
+    ),
+    Change(
+        "a temporary table is silently empty after a commit",
+        "dbaccessor.dbapi.temporary_names:_may_use_rows",
+        "lambda statement, table: False",
+        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_transactions.py::test_a_temporary_table_that_has_lost_its_rows_is_rejected",
+    ),
+    Change(
         "the exit commits half of a running thread's transaction",
         "dbaccessor.standalone.program.references:variables_of_threads",
         "lambda: []",

@@ -26,10 +26,10 @@ def db(connect):
 def same(connect):
     """Run a scenario on our connection and on sqlite3, and compare the results."""
 
-    def compare(story, **options):
+    def compare(story, like_sqlite3=False, **options):
         with contextlib.closing(sqlite3.connect(":memory:", **options)) as local:
             wanted = list(story(local))
-        assert list(story(connect(**options))) == wanted
+        assert list(story(connect(like_sqlite3=like_sqlite3, **options))) == wanted
 
     return compare
 

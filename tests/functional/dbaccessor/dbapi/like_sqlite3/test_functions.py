@@ -124,12 +124,40 @@ def test_a_function_that_the_schema_calls_cannot_be_replaced(connect, like_sqlit
         (db.create_aggregate, "string_agg", 2, "names"),
         (db.create_window_function, "string_agg", 2, "names"),
     ):
-        with pytest.raises(dbapi.NotSupportedError, match=f"{dependent} would keep using the built-in {name}"):
+        with pytest.raises(dbapi.NotSupportedError, match=f"{dependent} would keep using the built-in {name.lower()}"):
             method(name, count, lambda *_: 0)
     db.create_function("log", 1, abs)
     django_functions.register(db)
     assert db.execute("INSERT INTO log VALUES ('a')").rowcount == 1
     db.executescript("DROP VIEW names")
+
+
+@pytest.mark.parametrize("options", [{}, {"autocommit": True}, {"like_sqlite3": True}])
+@pytest.mark.parametrize(
+    ("redefine", "key"),
+    [
+        (lambda db: db.create_function("lower", 1, str.lower, deterministic=True), "lower(name)"),
+        (lambda db: db.create_collation("nocase", lambda a, b: 0), "name COLLATE NOCASE"),
+        (lambda db: db.execute("PRAGMA case_sensitive_like = ON"), "name LIKE 'a'"),
+    ],
+)
+def test_no_statement_uses_a_later_index_with_a_built_in_that_was_replaced(db, connect, options, redefine, key):
+    service = connect(**options)
+    redefine(service)
+    with service:
+        service.execute("INSERT INTO t (name) VALUES ('before')")
+
+    db.execute(f"CREATE UNIQUE INDEX later ON t ({key})")
+
+    for call in (
+        lambda: service.execute("SELECT name FROM t"),
+        lambda: service.execute("INSERT INTO t (name) VALUES ('Ärger')"),
+        lambda: service.executemany("INSERT INTO t (name) VALUES (?)", [("Ärger",), ("ärger",)]),
+    ):
+        with pytest.raises(dbapi.NotSupportedError, match="later"):
+            call()
+    service.execute("DROP INDEX later")
+    assert service.execute("SELECT name FROM t").fetchall() == [("before",)]
 
 
 def test_each_function_of_the_leader_is_known_as_built_in(db):

@@ -215,3 +215,15 @@ def test_a_statement_is_split_into_tokens_once_for_all_rewrites(connect, monkeyp
     db.execute(sql)
 
     assert scanned.count(sql) == 1
+
+
+@pytest.mark.parametrize("name", ["foreign_keys", "defer_foreign_keys", "secure_delete"])
+def test_the_table_of_a_connections_own_pragma_is_rejected(db, name):
+    with pytest.raises(dbapi.NotSupportedError, match=f"execute PRAGMA {name}"):
+        db.execute(f"SELECT * FROM main.[PRAGMA_{name}]")
+
+
+def test_the_foreign_keys_pragma_ignores_its_schema(same):
+    pragmas = ["temp.foreign_keys", "temp.foreign_keys = ON", "main.foreign_keys"]
+
+    same(lambda db: [db.execute(f"PRAGMA {pragma}").fetchall() for pragma in pragmas])

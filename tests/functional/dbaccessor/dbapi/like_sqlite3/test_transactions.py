@@ -133,14 +133,16 @@ def test_a_temporary_table_hides_a_permanent_one_which_no_later_cleanup_hits(db)
             db.execute("CREATE TEMP TABLE [T] AS SELECT * FROM main.t")
             db.execute("UPDATE t SET name = 'copy'")
             assert db.execute("SELECT name FROM t").scalar() == "copy"
+            db.execute("DELETE FROM t")
 
     for sql in (
-        *("DROP TABLE IF EXISTS t", "WITH x AS (SELECT 1) DELETE FROM `t`", "UPDATE OR FAIL t SET name = 1"),
+        *("ALTER TABLE t RENAME TO u", "WITH x AS (SELECT 1) DELETE FROM `t`", "UPDATE OR FAIL t SET name = 1"),
         *("SELECT name FROM t", "INSERT INTO main.t (name) SELECT name FROM (SELECT 1), T", "PRAGMA table_info(t)"),
     ):
         with pytest.raises(dbapi.NotSupportedError, match=r"write main\.t"):
             db.execute(sql)
     assert db.execute("SELECT t.id, t.name FROM main.t").fetchall() == [(1, "kept")]
+    db.execute("DROP TABLE t")
     assert db.execute("DELETE FROM main.t").rowcount == 1
 
 
@@ -200,4 +202,40 @@ def test_a_temporary_table_that_sqlite3_would_keep_after_a_rollback_protects_its
         default.rollback()
 
         with pytest.raises(dbapi.NotSupportedError, match="now refers to the permanent one"):
-            default.execute("DROP TABLE t")
+            default.execute("DELETE FROM t")
+
+
+@pytest.mark.parametrize("creation", ["IF NOT EXISTS Seen (id)", "seen (id)"])
+@pytest.mark.parametrize(
+    "use", ["DELETE FROM t WHERE id NOT IN seen", "SELECT count(*) FROM temp.SEEN", "INSERT INTO seen VALUES (2)"]
+)
+def test_a_temporary_table_that_has_lost_its_rows_is_rejected(db, creation, use):
+    db.executescript("BEGIN; CREATE TEMP TABLE seen AS SELECT 1 AS id; COMMIT")
+    db.executescript(f"BEGIN; CREATE TEMP TABLE {creation}; DELETE FROM seen; ROLLBACK")
+    db.execute("SELECT 1 AS seen")
+
+    db.executescript(f"BEGIN; CREATE TEMP TABLE {creation}; CREATE INDEX i ON seen (id)")
+
+    with pytest.raises(dbapi.NotSupportedError, match="seen has lost the rows"):
+        db.execute(use)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("", "DELETE FROM seen"),
+        ("", "DROP TABLE seen"),
+        ("", "COMMIT; DROP TABLE seen; BEGIN"),
+        ("DELETE FROM temp.seen", ""),
+        ("DROP TABLE seen; CREATE TEMP TABLE seen (id)", ""),
+    ],
+)
+def test_a_temporary_table_whose_rows_are_discarded_can_be_reused(same, before, after):
+    def story(db):
+        for number in range(3):
+            db.executescript(f"BEGIN; CREATE TEMP TABLE IF NOT EXISTS seen (id); {before}")
+            db.execute("INSERT INTO seen VALUES (?)", [number])
+            yield db.execute("SELECT id FROM seen").fetchall()
+            db.executescript(f"{after}; COMMIT")
+
+    same(story, autocommit=True, like_sqlite3=True)
