@@ -1,6 +1,8 @@
 """The programs that run on top of the database: controllerd on each controller, agentd on each machine, and hactl.
 
 The public API is the `__all__` of this package, and of `jobs`, `engine`, `leases` and `api`.
+
+PYTEST_DONT_REWRITE keeps pytest from warning if this package was imported before it started.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
 """An embedded, replicated, self-healing SQLite: one Dqlite node per machine, each owned by one worker.
 
-The public API is `__all__`, plus that of `dbapi`, `sqlite3`, `schema`, `ownconf` and `process`. See
+The public API is `__all__`, plus that of `dbapi`, `sqlite3`, `schema`, `ownconf`, `process` and `testing`. See
 docs/how-to/use-from-python.md to get started, and ARCHITECTURE.md for a tour of the code.
+
+PYTEST_DONT_REWRITE keeps pytest from warning if this package, which has a plugin, was imported before it started.
 """
 
 from __future__ import annotations
