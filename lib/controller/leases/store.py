@@ -30,7 +30,7 @@ import msgspec
 from controller.leases.lease import Key, Token
 from controller.transactor import run_idempotent
 from dbaccessor import errors, schema
-from dbaccessor.client.aio.batch_writer import Batch
+from dbaccessor.client.aio.batch_writer import UnmarkedBatch
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.support import decoding
 
@@ -42,7 +42,7 @@ _COLUMNS = "holder, incarnation, token_epoch, token_count, renewals, duration_ms
 
 # Claims or frees leases. Each request is an array: 0-2 the key; 3-5 the expected epoch, count and renewals; 6-13 the
 # new columns; 14 the expected number of the holder's heartbeat, or null for any number.
-MOVES: Final = Batch(
+MOVES: Final = UnmarkedBatch(
     write=f"INSERT INTO lease (namespace, model, name, {_COLUMNS}, changed)"
     " SELECT j.value->>0, j.value->>1, j.value->>2, j.value->>6, j.value->>7, j.value->>8, j.value->>9,"
     " j.value->>10, j.value->>11, j.value->>12, j.value->>13, (SELECT coalesce(max(changed), 0) + 1 FROM lease)"
@@ -65,7 +65,7 @@ MOVES: Final = Batch(
 
 # Writes heartbeats. Each request is an array: incarnation, expected `beats`, new `beats`, count of late heartbeats.
 # Reusing the rowid updates the row in place, which writes one page and leaves the index untouched.
-BEATS: Final = Batch(
+BEATS: Final = UnmarkedBatch(
     write="INSERT OR REPLACE INTO heartbeat (rowid, incarnation, beats, late)"
     " SELECT h.rowid, j.value->>0, j.value->>2, j.value->>3"
     " FROM json_each(?) AS j LEFT JOIN heartbeat AS h ON h.incarnation = j.value->>0"

@@ -53,6 +53,19 @@ def first() -> str:
     return f"{_CREATE}; INSERT OR IGNORE INTO {MARKS} VALUES (1, {_new_id()}, NULL, NULL)"
 
 
+def unanchored() -> str:
+    """Return the statements that mark a transaction whose outcome is never looked up, if it has changed anything.
+
+    `PRAGMA data_version` and snapshots detect commits by their marks.
+    """
+    newest = f"(SELECT coalesce(max(mark_number), 0) FROM {MARKS})"
+    has_surplus = f"(SELECT min(mark_number) FROM {MARKS}) < {newest} - {KEPT + _SURPLUS}"
+    return (
+        f"{_CREATE}; INSERT INTO {MARKS} SELECT {newest} + 1, {_new_id()}, 0, NULL WHERE {CHANGES_FUNCTION}();"
+        f" DELETE FROM {MARKS} WHERE mark_number < iif({has_surplus}, {newest} - {KEPT}, 0)"
+    )
+
+
 @dataclass(frozen=True)
 class Mark:
     """The unique row that a transaction inserts, so that its outcome can be looked up."""

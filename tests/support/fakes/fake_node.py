@@ -190,7 +190,8 @@ class FakeNode:
             while True:
                 count, kind, _schema, _extra = struct.unpack("<IBBH", await reader.readexactly(8))
                 body = await reader.readexactly(8 * count)
-                sql = _text_of(kind, body).removesuffix(batch.AFTER_WRITE).removeprefix(batch.BEFORE_COMMIT)
+                sql = _text_of(kind, body).removesuffix(batch.AFTER_WRITE)
+                sql = "COMMIT" if sql.startswith(batch.BEFORE_COMMIT) else sql
                 asked = Request(kind, sql.replace(f"; {pipeline.REFRESH_SQL}", ""))
                 if asked.text in _ROUTINE:
                     writer.write(result())

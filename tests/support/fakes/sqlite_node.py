@@ -131,7 +131,7 @@ class SqliteConnection:
         return Result.of(call.statement, wire.Result(cursor.lastrowid, max(cursor.rowcount, 0)), rows)
 
     async def group(
-        self, write: str, ask: str, argument: str, *, deadline_seconds: float | None = None
+        self, write: str, ask: str, argument: str, *, mark_sql: str = "", deadline_seconds: float | None = None
     ) -> tuple[Result, Rows]:
         assert self.usable
         sqlite, node = self.node.sqlite, self.node

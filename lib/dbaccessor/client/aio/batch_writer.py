@@ -19,7 +19,7 @@ import asyncio
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, ClassVar
 
 import msgspec
 
@@ -29,7 +29,7 @@ from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.instruments import RequestMetrics
 from dbaccessor.dqlite.protocol.connection import Connection
-from dbaccessor.sql import parameters, statements
+from dbaccessor.sql import marks, parameters, statements
 
 Given = int | str | None
 
@@ -58,11 +58,19 @@ class Batch:
     COMMIT then needs a quorum, so the leader does not have to be confirmed separately.
     """
 
+    _leaves_mark: ClassVar[bool] = True
+
     def __post_init__(self) -> None:
         for sql, kind in ((self.write, statements.Kind.WRITE), (self.ask, statements.Kind.READ)):
             statement = statements.check(sql, ("[]",))
             if statement.kind is not kind or statement.returning:
                 raise errors.Refused(f"this {statement.verb} cannot be used as a batch's {kind.value} statement")
+
+
+class UnmarkedBatch(Batch):
+    """A batch that writes no commit mark, which saves a page and never needs a new one. `data_version` misses it."""
+
+    _leaves_mark = False
 
 
 @dataclass(eq=False)
@@ -224,7 +232,11 @@ class GroupCommit:
             argument = (b"[" + b",".join(request.json for request in pending) + b"]").decode()
             try:
                 result, query_result = await connection.group(
-                    self._batch.write, self._batch.ask, argument, deadline_seconds=retry.left(deadline)
+                    self._batch.write,
+                    self._batch.ask,
+                    argument,
+                    mark_sql=marks.unanchored() if self._batch._leaves_mark else "",
+                    deadline_seconds=retry.left(deadline),
                 )
             except errors.Refused:
                 # A deposed leader may have rejected the request because of stale data, so confirm the leader first.

@@ -26,17 +26,16 @@ def _encode(sql: str) -> bytes:
 # its first error, so the savepoint then does not exist, and COMMIT is never reached.
 AFTER_WRITE: Final = "; SAVEPOINT written"
 BEFORE_COMMIT: Final = "RELEASE written; "
-_COMMIT: Final = _encode(f"{BEFORE_COMMIT}COMMIT")
 _ROLLBACK: Final = _encode("ROLLBACK")
 
 
 async def commit(
-    connection: BaseConnection, write: str, query: str, argument: str, deadline_seconds: float | None
+    connection: BaseConnection, write: str, query: str, argument: str, deadline_seconds: float | None, mark_sql: str
 ) -> tuple[Result, Rows]:
     """Run BEGIN IMMEDIATE, `write`, `query` and COMMIT in one round trip. Return the results of `write` and `query`.
 
-    Both statements get `argument` as their parameter. Raises NotReady, NotLeader or Refused if nothing was
-    committed, Indefinite if the batch may have been committed.
+    Both statements get `argument` as their parameter. Any `mark_sql` runs just before COMMIT. Raises NotReady,
+    NotLeader or Refused if nothing was committed, Indefinite if the batch may have been committed.
 
     BEGIN and `write` are one request. The node stops a request at its first error, so `write` never runs without a
     transaction.
@@ -45,7 +44,8 @@ async def commit(
     write_sql = f"{pipeline.LOCK_SQL}; {write[:end]}{AFTER_WRITE}"
     begin_and_write = wire.Request(RequestType.EXEC_SQL, (0, write_sql), (argument,))
     query_request = wire.Request(RequestType.QUERY_SQL, (0, query), (argument,))
-    requests = encode(begin_and_write) + encode(query_request) + _COMMIT
+    commit_sql = f"{mark_sql}; COMMIT" if mark_sql else "COMMIT"
+    requests = encode(begin_and_write) + encode(query_request) + _encode(BEFORE_COMMIT + commit_sql)
     async with connection.conversation(deadline_seconds, changes=True):
         return await _write_query_and_commit(connection, requests)
 

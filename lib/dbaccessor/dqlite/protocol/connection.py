@@ -130,10 +130,10 @@ class Connection(BaseConnection):
         return response
 
     async def group(
-        self, write: str, ask: str, argument: str, *, deadline_seconds: float | None = None
+        self, write: str, ask: str, argument: str, *, mark_sql: str = "", deadline_seconds: float | None = None
     ) -> tuple[results.Result, results.Rows]:
         """Commit `write` and the query `ask` in one transaction. Return the results of both. See `batch.commit`."""
-        return await batch.commit(self, write, ask, argument, deadline_seconds)
+        return await batch.commit(self, write, ask, argument, deadline_seconds, mark_sql)
 
 
 class Inbox(asyncio.BufferedProtocol):

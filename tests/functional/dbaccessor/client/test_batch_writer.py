@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 
 import pytest
@@ -12,6 +13,7 @@ from clusters.dqlite_nodes import InProcess, Processes
 from dbaccessor import errors
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
 from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.sql import marks
 
 ROWS = Batch(
     write="INSERT INTO t (k, v, n) SELECT value->>0, value->>1, 1 FROM json_each(?) WHERE true"
@@ -214,3 +216,24 @@ def test_rows_that_a_failed_write_keeps_are_not_committed(empty, ending):
             return [type(outcome) for outcome in outcomes], (await database.read("SELECT n FROM t")).rows
 
     assert asyncio.run(play()) == ([tuple, errors.ConstraintFailed, tuple], ((1,), (3,)))
+
+
+def test_data_version_changes_with_each_batch_that_changes_a_row(empty, monkeypatch):
+    monkeypatch.setattr(marks, "KEPT", 2)
+    monkeypatch.setattr(marks, "_SURPLUS", 1)
+
+    async def play(db: dbaccessor.dbapi.Connection) -> list[int]:
+        async with await dbaccessor.connect_async(**empty) as database:
+            await create(database)
+            committer = database.group_commit(LEASES)
+            versions = [db.execute("PRAGMA data_version").fetchone()[0]]
+            for counter in (0, 1, 2, 99, 3, 4, 5, 6):
+                await committer.submit("lease", "holder", counter)
+                versions.append(db.execute("PRAGMA data_version").fetchone()[0])
+            return versions
+
+    with contextlib.closing(dbaccessor.connect(**empty, like_sqlite3=True)) as db:
+        versions = asyncio.run(play(db))
+
+        assert [version - versions[0] for version in versions] == [0, 1, 2, 3, 3, 4, 5, 6, 7]
+        assert db.execute("SELECT count(*) FROM schema_commit_mark").fetchone()[0] <= 4

@@ -6,7 +6,7 @@ CHANGES = (
     Change(
         "a claim takes a lease whatever its row says by then",
         "controller.leases.store:MOVES",
-        'Batch(original.write.replace(" WHERE ", " WHERE 1 OR "), original.ask, original.key_width, original.rising)',
+        'UnmarkedBatch(original.write.replace(" WHERE ", " WHERE 1 OR "), original.ask, key_width=3, rising=True)',
         "tests/unit/controller/leases/test_store.py::test_real_statements_satisfy_the_contract",
     ),
     Change(

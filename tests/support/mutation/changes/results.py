@@ -7,8 +7,8 @@ _TESTS = "tests/functional/dbaccessor/dqlite"
 CHANGES = (
     Change(
         "a batch commits the rows that its failed write has kept, and then writes them again",
-        "dbaccessor.dqlite.protocol.batch:_COMMIT",
-        '_encode("COMMIT")',
+        "dbaccessor.dqlite.protocol.batch:BEFORE_COMMIT",
+        '""',
         "tests/functional/dbaccessor/client/test_batch_writer.py::test_rows_that_a_failed_write_keeps_are_not_committed",
     ),
     Change(
