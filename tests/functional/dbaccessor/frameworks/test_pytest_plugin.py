@@ -19,7 +19,7 @@ from dbaccessor.testing import member
 from message_facts import with_facts
 from system import typed_commands
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[4]
 PLUGIN = "dbaccessor.testing.plugin"
 
 
