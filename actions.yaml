@@ -194,25 +194,32 @@ hand-over-database:
   additionalProperties: false
 restore-database:
   description: |
-    Restore one application's database from a backup into a new database, without interrupting any application or
-    changing any existing database. Then use `hand-over-database` to assign the new database to an application. For a
-    large database, pass `--wait 1h` to `juju run`.
+    Restore one application's database from a backup or from the data history into a new database, without interrupting
+    any application or changing any existing database. Then use `hand-over-database` to assign the new database to an
+    application. For a large database, pass `--wait 1h` to `juju run`.
   params:
+    at:
+      type: string
+      default: ""
+      description: |
+        Instead of `file`: copy the database as it was at this time, from this unit's data history. Include the time
+        zone, as in 2027-01-08T14:30:05+01:00. If this unit lacks the time, the error names a unit to try.
     file:
       type: string
+      default: ""
       description: |
         The backup, either a name from `list-backups` or the path of a file on this unit. To copy a file to the unit:
         juju scp FILE controller/0:/tmp/
     database:
       type: string
-      description: The database's name in the backup.
+      description: The database's name in the backup, or at that time.
     confirm:
       type: string
       default: ""
       description: |
         The database name, repeated as confirmation. Required only if, at the time of the backup, the application had
         moved to another database or this database was incomplete.
-  required: [file, database]
+  required: [database]
   additionalProperties: false
 drop-database:
   description: |

@@ -15,6 +15,13 @@ options:
       time. Raise it if your machines sometimes pause, or large transactions take several seconds to replicate. Setting
       `network-latency-ms` above 60 also lengthens leases: at 120, for example, a lease lasts at least 10 seconds.
       Changing this option restarts controllerd on one unit at a time.
+  history-hours:
+    type: int
+    default: 24
+    description: |
+      How many hours of data history each unit keeps (0 to 720), as far as its disk space allows. With it,
+      `restore-database at=TIME` copies a database as it was at that time. The history contains deleted rows. Setting
+      this option to 0 deletes it on every unit.
   juju-mgmt-space:
     type: string
     default: ""

@@ -23,6 +23,8 @@ SPACE = management_space.OPTION
 LEASE = "lease-seconds"
 LEASE_RANGE = range(5, 301)
 LEASE_DEFAULT = conf.LEASE_DEFAULT_SECONDS
+HISTORY = "history-hours"
+HISTORY_RANGE = range(conf.MAX_HISTORY_HOURS + 1)
 LOG_LEVEL = "log-level"
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_LEVEL_DEFAULT = "info"
@@ -80,6 +82,7 @@ class Options:
     pause: str = PAUSES[0]  # A refresh pauses after no unit, the first or all. An invalid value counts as `all`.
     hostnames: tuple[str, ...] | None = ()
     application_mib: int | None = APPLICATION_MIB_DEFAULT
+    history_hours: int | None = conf.HISTORY_DEFAULT_HOURS
 
     @property
     def restart_key(self) -> str:
@@ -152,6 +155,7 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
         )
     hosts = None if bad_names else names
     application_mib = read_number(APPLICATION_MIB, APPLICATION_MIB_DEFAULT, APPLICATION_MIB_RANGE, 0) or None
+    history_hours = read_number(HISTORY, conf.HISTORY_DEFAULT_HOURS, HISTORY_RANGE, -1)
     return Options(
         latency_ms,
         level,
@@ -164,4 +168,5 @@ def read(given: Mapping[str, object], *, latency_ms: int, lease_seconds: int, lo
         pause,
         hosts,
         application_mib,
+        None if history_hours == -1 else history_hours,
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 
+import msgspec
 import ops
 
 import controller_conf
@@ -60,6 +61,10 @@ def _write_and_reload(
         provisional_address=early_join.provisional_address(facts, app, address),
         failure_domain=facts.zone,
     )
+    history_hours = facts.options.history_hours
+    if history_hours is None:
+        history_hours = (facts.conf_on_disk or new_conf).history_hours
+    new_conf = msgspec.structs.replace(new_conf, history_hours=history_hours)
     try:
         changed = controller_conf.write(new_conf, paths.STATE_DIR)
     except controller_conf.NotRendered as error:

@@ -9,3 +9,9 @@ __attribute__((visibility("default"))) raft_index dbaccessor_commit_index(const 
 {
 	return __atomic_load_n(&node->raft.commit_index, __ATOMIC_SEQ_CST);
 }
+
+/* The same holds for the index of the last entry on this node's disk, which is 0 while it installs a snapshot. */
+__attribute__((visibility("default"))) raft_index dbaccessor_stored_index(const dqlite_node *node)
+{
+	return __atomic_load_n(&node->raft.last_stored, __ATOMIC_SEQ_CST);
+}

@@ -25,6 +25,8 @@ FILE_NAME = "controller.conf"
 SCHEMA = 1
 
 LEASE_DEFAULT_SECONDS: Final = 5
+HISTORY_DEFAULT_HOURS: Final = 24
+MAX_HISTORY_HOURS: Final = 720
 MAX_VALUE_KEY: Final = "max-value-mib"
 # The range of `max-value-mib`: from the maximum request size, so that any parameter fits, to SQLite's limit of 1 GB.
 MIN_VALUE_MIB: Final = 64
@@ -102,10 +104,11 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `generation` increases when one of the values in `covered()` changes. It stays the same when only other keys
       change: the advisory keys, `leaving`, `removed`, `pending_units`, `units`, `data_lost_on`, and the per-controller
       keys (`controller_id`, the ports, the latency, `lease_seconds`, `tls`, `application`, `metrics`,
-      `provisional_address`, `failure_domain`, `listen`, `max_value_mib`).
+      `provisional_address`, `failure_domain`, `listen`, `max_value_mib`, `history_hours`).
     - `provisional_address` is this controller's address while `db_bind_addresses` has none for it. The charm sets it
       when a unit must join although Juju's leader unit may be unable to publish.
     - `failure_domain` names the zone or rack of this controller, "" if it is unknown. Voters spread over domains.
+    - `history_hours` is how long this controller keeps its data history. With 0, it keeps none.
     - `units` maps controller ids to Juju's units, for the status.
     - `leaving` are the controllers whose units Juju is removing, but still lists.
     - `pending_units` are the units that Juju has added, but that have not started. Departures wait for them, and
@@ -142,6 +145,7 @@ class ControllerConf(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     api_port: int = 17070
     network_latency_ms: int = timing.LATENCY_DEFAULT_MS
     lease_seconds: int = LEASE_DEFAULT_SECONDS
+    history_hours: int = HISTORY_DEFAULT_HOURS
     tls: Literal["required", "off"] = "required"
     management_space: ManagementSpace | None = None
     application: str = ""
@@ -357,6 +361,8 @@ def _check(conf: ControllerConf) -> None:
         raise BadConf(f"network-latency-ms is {conf.network_latency_ms}, but must be between 1 and 10000")
     if not 1 <= conf.lease_seconds <= 3600:
         raise BadConf(f"lease-seconds is {conf.lease_seconds}, but must be between 1 and 3600")
+    if not 0 <= conf.history_hours <= MAX_HISTORY_HOURS:
+        raise BadConf(f"history-hours is {conf.history_hours}, but must be between 0 and {MAX_HISTORY_HOURS}")
     if conf.max_value_mib is not None and not _is_value_limit(conf.max_value_mib):
         raise BadConf(f"{MAX_VALUE_KEY} must be a whole number between {MIN_VALUE_MIB} and {MAX_VALUE_MIB}")
     _check_addresses(conf)

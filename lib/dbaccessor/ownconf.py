@@ -46,6 +46,7 @@ def write(
     failure_domain: str = "",
     listen: str | None = None,
     max_value_mib: int | None = None,
+    history_hours: int = conf.HISTORY_DEFAULT_HOURS,
     changes: conf.Changes | None = None,
     kept: Iterable[str] = (),
     forgotten: Iterable[str] = (),
@@ -61,6 +62,7 @@ def write(
       Without `found`, a controller with an empty disk waits for the others and joins them.
     - `failure_domain` names this controller's zone or rack. The voters spread over the members' domains.
     - `max_value_mib` limits the length of a value (docs/reference/limits.md).
+    - `history_hours` is how long this controller keeps its data history. With 0, it keeps none.
     - `changes`, `kept` and `forgotten` are only for `dbaccessor.connect` and `serve`.
 
     If a value in `ControllerConf.covered` has changed, the file's `generation` number is raised above every earlier one
@@ -124,6 +126,7 @@ def write(
         network_latency_ms=network_latency_ms,
         failure_domain=failure_domain,
         listen=listen,
+        history_hours=history_hours,
         extra=extra,
         changes=changes,
         kept=tuple(sorted(effective.kept)) or None,

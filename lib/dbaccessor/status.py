@@ -78,6 +78,7 @@ class Member(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     version: str = ""
     lag: int | None = None  # How many log entries it lacks. None for a spare, or if the leader has not reported it.
     absence: str = ""  # The `Absence` that it announced before it stopped.
+    history_since: str = ""  # As in `History`.
 
 
 class Stall(msgspec.Struct, frozen=True, rename="kebab"):
@@ -188,6 +189,15 @@ class LocalReads(msgspec.Struct, frozen=True):
         return self.code == "too-few-voters"
 
 
+class History(msgspec.Struct, frozen=True, rename="kebab"):
+    """This member's data history: its oldest time, or else the reason why it is empty. `hours` is the setting."""
+
+    hours: int = 0
+    since: str = ""
+    size_bytes: int = 0
+    reason: str = ""
+
+
 class Headline(msgspec.Struct, frozen=True):
     controller: Line
     cluster: Line
@@ -218,6 +228,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     nearly_full: Sequence[DatabaseSize] = []  # The fullest database comes first.
     free_pages: Sequence[DatabaseSize] = []  # The database with the most free pages comes first.
     write_locks: Sequence[WriteLock] = []  # The oldest lock comes first.
+    history: History = History()
     certificate_expiry: str | None = None
     conf: Conf = Conf()
     cluster: Cluster | None = None

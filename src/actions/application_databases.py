@@ -2,22 +2,29 @@
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
 from typing import Literal
 
 import msgspec
 import ops
 
 import db_cluster
+import hactl_process
 import hook_facts
+import paths
 from actions import parameters, results
 from applications import client_relation, databases, ownership, records, remembered
 from applications.ownership import Requester
 from backup import archives
 from controller.unit.database_records import Record, State, last_successor
 from controller.unit.failure import Failure, InDoubt
+from dbaccessor import errors
+from dbaccessor.backup import work_folder
+from dbaccessor.support.text import times
 
 # A unit changes this key in its peer databag to trigger a hook on the leader unit. The value is never read.
 _RESTORED_KEY = "restored-database"
@@ -102,12 +109,11 @@ class DatabaseActions(ops.Object):
 
     def restore_database(self, event: ops.ActionEvent) -> None:
         params = event.load_params(parameters.RestoreDatabase)
-        with results.fail_on_error(event):
-            file = archives.fetch(self._charm, params.file)
+        with results.fail_on_error(event), self._open_source(params, event.log) as file:
             name = f"{ownership.stem(params.database)}.{datetime.datetime.now(datetime.UTC):%Y%m%dt%H%M%S}"
             receiver = self._find_receiver(params.database)
             was_leader = self._charm.unit.is_leader()
-            event.log(f"reading {params.database} from {file}")
+            event.log(f"reading {params.database} from {'the data history' if params.at else file}")
             try:
                 restored = records.restore(file, params.database, name, params.confirm)
             except Failure as error:
@@ -142,6 +148,23 @@ class DatabaseActions(ops.Object):
                 self._reconcile(event)
             elif (peers := self.model.get_relation(db_cluster.ENDPOINT)) is not None:
                 db_cluster.write(peers.data[self._charm.unit], {_RESTORED_KEY: name})
+
+    @contextlib.contextmanager
+    def _open_source(self, params: parameters.RestoreDatabase, log: Callable[[str], None]) -> Iterator[Path]:
+        """Yield the backup that `file` names, or a temporary one with the data history's state at the time `at`."""
+        if bool(params.file) == bool(params.at):
+            raise Failure("specify either file=BACKUP or at=TIME")
+        if params.file:
+            yield archives.fetch(self._charm, params.file)
+            return
+        try:
+            times.parse(params.at, needs_zone=True)
+            with work_folder.inside(paths.STATE_DIR) as folder:
+                words = ["backup", f"--namespace={params.database}", f"--at={params.at}"]
+                hactl_process.run(words, [str(folder / "history.tar")], log)
+                yield folder / "history.tar"
+        except errors.Refused as error:
+            raise Failure(str(error)) from error
 
     def drop_database(self, event: ops.ActionEvent) -> None:
         params = event.load_params(parameters.DropDatabase)

@@ -49,8 +49,9 @@ class HandOverDatabase:
 
 @dataclass(frozen=True)
 class RestoreDatabase:
-    file: str
     database: str
+    file: str = ""
+    at: str = ""
     confirm: str = ""
 
 

@@ -268,13 +268,13 @@ def test_install_configure_and_repeat_a_job_and_copy_its_rows_back(client: Clien
     list_slots = f"{sql} 'SELECT unixepoch(slot) FROM census'"
     assert "1746329400" in terminal.type_on(UNIT, list_slots)
 
-    section = "Copy a job's rows back"
-    (name,) = set(re.findall(r"\d{8}T[\w-]+\.tar", terminal.type(f"juju run {UNIT} create-backup")))
+    timeline, save, extract, insert = (block("undo-a-delete", "With the charm", number) for number in range(4))
+    until(lambda: re.search(r" [1-9]\d*\s*$", terminal.type(timeline)), 60, "the history has the rows")
     terminal.type_on(UNIT, f"{sql} --write --yes 'DELETE FROM census'")
-    terminal.type(" && ".join(commands("backup", section)).replace("NAME", name))
-    terminal.type_in_network(" && ".join(commands("backup", section, 1)))
-    terminal.type(f"juju scp rows.sql {UNIT}:/home/ubuntu/")
-    terminal.type_on(UNIT, f"cd /home/ubuntu && {block('backup', section, 2)}")
+    *_, at = re.findall(r"(\S+) +[1-9]\d*$", terminal.type(timeline), re.MULTILINE)
+    terminal.type(re.sub(r"--at \S+", f"--at {at}", save))
+    terminal.type_in_network(extract)
+    terminal.type(insert)
     assert "1746329400" in terminal.type_on(UNIT, list_slots)
 
 

@@ -1,6 +1,7 @@
 """An application's database survives a refresh from 0.5.0, both kinds of restore, a hand-over and a drop."""
 
 import json
+import re
 from pathlib import Path
 
 import charm_files
@@ -70,6 +71,28 @@ def restore_after_a_mistake(deployment: Deployment) -> str:
     wait_for(deployment, "notes", restored)
     assert add_note(deployment, "notes", "restored") == "before after restored"
     return restored
+
+
+def test_a_database_is_copied_as_it_was_before_a_mistake(deployment: Deployment, tmp_path: Path):
+    unit = f"{APP}/0"
+    deployment.juju.deploy(deployment.charm, APP)
+    deployment.juju.deploy(charm_files.notebook(deployment.charm, tmp_path), "notes")
+    deployment.settle(1)
+    relate(deployment, "notes", "app-notes")
+    add_note(deployment, "notes", "saved")
+
+    def times_with_one_note() -> list[str]:
+        timeline = deployment.on(unit, "hactl", "timeline", "--namespace", "app-notes", "SELECT count(*) FROM note")
+        return re.findall(r"(\S+) +1$", timeline, re.MULTILINE)
+
+    until("the history has the note", times_with_one_note)
+    at = times_with_one_note()[-1]
+    add_note(deployment, "notes", "mistake")
+    copy = deployment.action(unit, "restore-database", at=at, database="app-notes")["database"]
+    deployment.action(LEADER, "hand-over-database", database=copy, application="notes")
+
+    wait_for(deployment, "notes", copy)
+    assert add_note(deployment, "notes", "later") == "saved later"
 
 
 def rename(deployment: Deployment, notebook: Path, database: str) -> None:

@@ -28,6 +28,7 @@ from controller.hactl.verbs import (
     spaces,
     sql,
     status,
+    timeline,
     users,
     workers,
 )
@@ -53,7 +54,9 @@ class _GroupedCommands(TyperGroup):
         """Accept a state directory right after the subcommand, as the `dbaccessor` command does."""
         verb, first, second = [*args, "", ""][:3]
         # A lone directory after `backup` or `restore` is a mistaken file argument, not a state directory.
-        accepts_state_dir = verb in ("status", "sql") or (verb in ("backup", "restore") and second[:1] not in ("", "-"))
+        accepts_state_dir = verb in ("status", "sql", "timeline") or (
+            verb in ("backup", "restore") and second[:1] not in ("", "-")
+        )
         if accepts_state_dir and os.path.isdir(first):  # noqa: PTH112 -- Path.is_dir raises for a long statement.
             ctx.params["state_dir"], args = Path(first), [verb, *args[2:]]
         return super().resolve_command(ctx, args)
@@ -122,7 +125,7 @@ VERBS: dict[str, tuple[Callable[..., None], ...]] = {
         jobs.move_job,
         jobs.job_config,
     ),
-    "Data": (sql.sql, backup.backup, restore.restore, recover.recover),
+    "Data": (sql.sql, timeline.timeline, backup.backup, restore.restore, recover.recover),
     "Models and machines": (
         *(models.models, models.add_model, models.destroy_model),
         *(machines.machines, machines.add_machine, machines.enrol_machine, machines.remove_machine),

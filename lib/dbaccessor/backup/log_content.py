@@ -73,7 +73,7 @@ def write_marked(directory: Path, into: Path, mark: int) -> Content:
                 open_files[name].write(page)
                 if number == 1 and name == CONTROLLER and int.from_bytes(page[_APPLICATION_ID]) == mark:
                     for file in open_files.values():
-                        _truncate(file, len(page))
+                        truncate(file, len(page))
                     return Content(databases, index)
     raise MarkMissing("the copied log is incomplete because too much was written during the copy: try again")
 
@@ -210,7 +210,7 @@ def decode[Bytes: (bytes, memoryview)](entry: Bytes) -> tuple[str, list[tuple[in
     return name, [(number, entry[begin + i * size : begin + (i + 1) * size]) for i, number in enumerate(numbers)]
 
 
-def _truncate(file: IO[bytes], page_size: int) -> None:
+def truncate(file: IO[bytes], page_size: int) -> None:
     """Truncate the file to the page count in its header, dropping the pages that transactions have freed."""
     file.seek(0)
     if count := int.from_bytes(file.read(_PAGE_COUNT.stop)[_PAGE_COUNT]):

@@ -30,7 +30,7 @@ from dbaccessor.backup import (
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import force_new_cluster
-from dbaccessor.cli import backup_files, interrupts
+from dbaccessor.cli import backup_files, history, interrupts
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.connectors import OutsideConnector
@@ -38,6 +38,7 @@ from dbaccessor.client.directory_connector import DirectoryConnector
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.dqlite import native
 from dbaccessor.epoch import Epoch
+from dbaccessor.member.history import moments
 from dbaccessor.standalone import settings
 from dbaccessor.state import backup_times, directory_lock
 from dbaccessor.support import files
@@ -85,18 +86,21 @@ def check(file: Path) -> None:
         standard_output.print_line(warning)
 
 
-def export(source: Path, file: Path, database: str) -> None:
+def export(source: Path, file: Path, database: str, at: str | None = None) -> None:
     """Write one database as a SQLite file. `source` is a member's state directory, or a backup."""
     if not (pipes.is_stream(source) or source.exists()):
         raise errors.Refused(f"{source} does not exist: specify a member's state directory or a backup")
     _refuse_earlier_database(file)
     with backup_files.writing(file) as path, work_folder.inside(path.parent) as work_dir:
-        if source.is_dir():
-            _create_backup(source, work_dir / "backup.tar", database)
-            source = work_dir / "backup.tar"
-        with pipes.reading(source) as backup, progress.on_terminal(f"unpacking {database}"):
-            manifest = _unpack_plain(backup, database, work_dir, path)
-    _report(file, f"is a plain SQLite file with the contents of {database} as of {plain(manifest.made)}")
+        if at is None:
+            unpacked, time = _unpack(source, database, work_dir)
+        else:
+            with progress.on_terminal(f"rebuilding {database}"):
+                rebuilt, unix_time = history.rebuild(source, database, at, work_dir)
+            unpacked, time = rebuilt[database], moments.show(unix_time)
+        with progress.on_terminal(f"writing {database}"):
+            _write_plain(unpacked, database, path)
+    _report(file, f"is a plain SQLite file with the contents of {database} as of {plain(time)}")
 
 
 def _refuse_earlier_database(file: Path) -> None:
@@ -111,10 +115,19 @@ def _refuse_earlier_database(file: Path) -> None:
             )
 
 
-def _unpack_plain(backup: Path, database: str, work_dir: Path, file: Path) -> Manifest:
-    manifest, databases = archive.unpack(backup, work_dir, only=database, skims=True)
-    if (unpacked := databases.get(database)) is None:
+def _unpack(source: Path, database: str, work_dir: Path) -> tuple[Path, str]:
+    """Return the database's file from a backup, or from a new one of a member's cluster, and the backup's time."""
+    if source.is_dir():
+        _create_backup(source, work_dir / "backup.tar", database)
+        source = work_dir / "backup.tar"
+    with pipes.reading(source) as backup, progress.on_terminal(f"unpacking {database}"):
+        manifest, databases = archive.unpack(backup, work_dir, only=database, skims=True)
+    if database not in databases:
         raise errors.NoDatabase(f"the backup has no database {database}: set --database to one of {_names(manifest)}")
+    return databases[database], manifest.made
+
+
+def _write_plain(unpacked: Path, database: str, file: Path) -> None:
     try:
         sqlite_files.make_plain(unpacked)
         failures = reindexing.for_python(unpacked)
@@ -128,7 +141,6 @@ def _unpack_plain(backup: Path, database: str, work_dir: Path, file: Path) -> Ma
     files.sync(unpacked)
     _refuse_earlier_database(file)  # A program may have created the file in the meantime.
     unpacked.rename(file)
-    return manifest
 
 
 def _report(file: Path, message: str) -> None:

@@ -11,7 +11,18 @@ from pathlib import Path
 from dbaccessor import dbapi, errors
 from dbaccessor.backup.archive import BadArchive
 from dbaccessor.backup.recover.force_new_cluster import CannotRecover
-from dbaccessor.cli import backups, imports, interrupts, member_status, members, recovery, restores, serving, sql
+from dbaccessor.cli import (
+    backups,
+    history,
+    imports,
+    interrupts,
+    member_status,
+    members,
+    recovery,
+    restores,
+    serving,
+    sql,
+)
 from dbaccessor.standalone import paths
 from dbaccessor.status import without_node_ids
 from dbaccessor.support import temporary_files
@@ -31,7 +42,7 @@ def run(options: argparse.Namespace) -> int:
             standard_output.flush()
             return status
     except BrokenPipeError as error:
-        if options.command not in ("status", "sql", "recover") or not _has_lost_reader():
+        if options.command not in ("status", "sql", "recover", "timeline") or not _has_lost_reader():
             return _fail(error, _FAILED)
         # As in `status | head`. Without this, Python would complain when it flushes stdout at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
@@ -85,7 +96,9 @@ def _execute(options: argparse.Namespace) -> int:
         case "backup":
             backups.back_up(directory, options.file)
         case "export":
-            backups.export(directory, options.file, options.database)
+            backups.export(directory, options.file, options.database, options.at)
+        case "timeline":
+            history.print_timeline(directory, options.database, options.statement, options.start, options.end)
         case "cancel-import":
             standard_output.print_line(imports.cancel(directory, options.database))
         case "restore":

@@ -40,6 +40,7 @@ SERVE_OPTIONS: Final[dict[str, tuple[type, str]]] = {
         int,
         "the maximum size of a text or blob value, in MiB; default: at least 128, more in a large database",
     ),
+    "history_hours": (int, "how many hours of data history to keep for `export --at`; 0 deletes it; default: 24"),
     "local_reads": (str, "true to read from a replica on this machine, false to read from the leader; default: true"),
 }
 
@@ -92,6 +93,16 @@ def make_parser() -> argparse.ArgumentParser:
     restore = add("restore", "Replace all data with a backup. Stop every member first.", "the backup file; - for stdin")
     text = "Export one database as a plain SQLite file. To export from a backup, pass it in place of DIRECTORY."
     export = add("export", text, "the file to create; - for stdout")
+    text = "export the database as it was at this time, such as '2027-01-08 14:30:05'; without a zone, it is local time"
+    export.add_argument("--at", metavar="TIME", help=text)
+    text = (
+        "Show how a query's result has changed. This prints its first row at up to 21 times in the member's data"
+        " history. Repeat it for a shorter period until you have the time to pass to `export --at`."
+    )
+    timeline = add("timeline", text)
+    timeline.add_argument("statement", metavar="SQL", help="a query, such as 'SELECT count(*) FROM orders'")
+    timeline.add_argument("--from", dest="start", metavar="TIME", help="the start of the period; default: the oldest")
+    timeline.add_argument("--to", dest="end", metavar="TIME", help="the end of the period; default: now")
     text = (
         "Import a SQLite file. If the member is running, add the file as a new database, without changing any other. To"
         " start a new cluster from the file, pass --member. To replace all data, stop every member and pass"
@@ -111,7 +122,7 @@ def make_parser() -> argparse.ArgumentParser:
         command.add_argument(
             "--format", choices=("text", "json"), default="text", help="the output format; default: text"
         )
-    for command in (shell, export, import_command, cancel_import):
+    for command in (shell, export, timeline, import_command, cancel_import):
         command.add_argument(
             "--database",
             "--namespace",

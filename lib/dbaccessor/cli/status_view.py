@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from dbaccessor.cli.table import Line, columns
 from dbaccessor.member.reporting import problem_list
 from dbaccessor.problems.catalogue import Code
-from dbaccessor.status import NOT_HA, Cluster, Member, Status, without_node_ids
+from dbaccessor.status import NOT_HA, Cluster, History, Member, Status, without_node_ids
 from dbaccessor.support import natural_order
 
 HEALTHY = 0
@@ -150,6 +150,7 @@ def _details(status: Status, now: datetime.datetime, verbose: bool, words: Words
         yield Line(f"configuration generation {generation}")
     if (reads := status.local_reads) is not None:
         yield Line("reads are local" if reads.on else f"reads go to the leader: {reads.reason}")
+    yield from _history(status.history, now)
     if status.free_pages:
         amounts = ", ".join(f"{size.free_bytes >> 20} MiB in {size.name}" for size in status.free_pages)
         yield Line(f"free pages, which use memory until new rows reuse them: {amounts}")
@@ -157,6 +158,14 @@ def _details(status: Status, now: datetime.datetime, verbose: bool, words: Words
         yield Line(f"cluster {cluster.uuid}, epoch {cluster.epoch.number} ({cluster.epoch.tag})")
     if cluster is not None and cluster.log_ended_at:
         yield Line(f"forcibly reconfigured to a single member; its log ended at index {cluster.log_ended_at}")
+
+
+def _history(history: History, now: datetime.datetime) -> Iterator[Line]:
+    if history.since:
+        since = datetime.datetime.fromisoformat(history.since).astimezone().isoformat()
+        yield Line(f"data history since {since} ({age(history.since, now)}, {history.size_bytes >> 20} MiB)")
+    elif history.reason:
+        yield Line(f"no data history: {history.reason}")
 
 
 def age(since: str, now: datetime.datetime) -> str:

@@ -31,6 +31,7 @@ typedef struct { uint64_t size; uint64_t id; uint64_t address; uint64_t dqlite_r
 int dqlite_version_number(void);
 int sqlite3_libversion_number(void);
 uint64_t dbaccessor_commit_index(dqlite_node *n);
+uint64_t dbaccessor_stored_index(dqlite_node *n);
 uint64_t dbaccessor_last_index(dqlite_node *n);
 void dbaccessor_pace_snapshots(dqlite_node *n, unsigned threshold, unsigned trailing);
 

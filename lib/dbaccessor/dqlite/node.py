@@ -133,6 +133,11 @@ class Node:
         with self._settings_lock:
             return None if self._handle is None else int(self._library.c.dbaccessor_commit_index(self._handle))
 
+    def stored_index(self) -> int:
+        """Return the index of the last entry on the node's disk, or 0 if that is unknown."""
+        with self._settings_lock:
+            return 0 if self._handle is None else int(self._library.c.dbaccessor_stored_index(self._handle))
+
     def log_indexes(self) -> tuple[int, int] | None:
         """Return raft's commit index and last index, for monitoring only. Return None if the node is not running."""
         c = self._library.c

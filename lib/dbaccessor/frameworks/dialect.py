@@ -35,7 +35,9 @@ def _boolean(text: str) -> bool:
 _ARGUMENTS: Final[dict[str, Callable[[str], object]]] = {
     **dict.fromkeys(("directory", "address", "members", "secret", "tls", "cluster", "departed", "failure_domain"), str),
     "listen": str,
-    **dict.fromkeys(("port", "network_latency_ms", "max_value_mib", "detect_types", "cached_statements"), int),
+    **dict.fromkeys(
+        ("port", "network_latency_ms", "max_value_mib", "history_hours", "detect_types", "cached_statements"), int
+    ),
     **dict.fromkeys(("start_seconds", "wait_seconds", "statement_seconds", "idle_seconds", "timeout"), float),
     "stale_seconds": float,
     **dict.fromkeys(("foreign_keys", "check_same_thread", "like_sqlite3"), _boolean),

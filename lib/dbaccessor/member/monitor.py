@@ -16,6 +16,7 @@ from dbaccessor.dqlite.roles.manager import RoleManager
 from dbaccessor.member import raft_watch
 from dbaccessor.member.cluster_view import ClusterView
 from dbaccessor.member.database_sizes import DatabaseSizes
+from dbaccessor.member.history.keeper import Keeper
 from dbaccessor.member.node_manager import NodeManager
 from dbaccessor.member.peer_watch import PeerWatch
 from dbaccessor.member.policy import cluster_identity, situation
@@ -53,6 +54,7 @@ class Monitor:
     roles: RoleManager
     departure: Departure
     database_sizes: DatabaseSizes
+    history: Keeper
     start_permit: StartPermit
     cluster_view: Callable[[], ClusterView]
     workers: Callable[[], Workers]
@@ -132,6 +134,7 @@ class Monitor:
             workers=self.workers(),
             nearly_full=self.database_sizes.nearly_full,
             free_pages=self.database_sizes.free_pages,
+            history_since=self.history.status.since,
             can_shrink=running,
             copied=self._is_copy(),
             gave_up_data=self.identity is None and self.advertisement.cluster.name in self.roster.known.members.held,

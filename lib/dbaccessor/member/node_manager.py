@@ -37,12 +37,16 @@ _ABANDONED: list[Node] = []
 
 
 class NodeManager:
-    """Runs at most one node. `probe` is the node's last response, or None. Any thread may read `terms`."""
+    """Runs at most one node. `probe` is the node's last response, or None. Any thread may read `terms`.
 
-    def __init__(self, directory: Path) -> None:
+    `after_stop` is called in a thread when a node has stopped, before anything can replace its data.
+    """
+
+    def __init__(self, directory: Path, after_stop: Callable[[], None] = lambda: None) -> None:
         if advisory := remedies.fallback_sqlite(native.load().sqlite_version):
             log.warning("%s", advisory)
         self._directory = directory
+        self._after_stop = after_stop
         self._node: Node | None = None
         # A call into libdqlite that has not returned yet, and its node, which libdqlite's threads are still using.
         self._pending_call: asyncio.Future[Any] | None = None
@@ -81,6 +85,10 @@ class NodeManager:
         """Return raft's commit index, or None if no node is running."""
         return self._node.commit_index() if self._node is not None else None
 
+    def stored_index(self) -> int:
+        """Return the index of the last entry on the running node's disk, or 0 if that is unknown."""
+        return 0 if self._node is None else self._node.stored_index()
+
     def log_indexes(self) -> tuple[int, int] | None:
         """Return raft's commit index and last index, or None if no node is running."""
         return None if self._node is None else self._node.log_indexes()
@@ -115,7 +123,7 @@ class NodeManager:
             latency_ms=latency_ms,
         )
         # Create `Terms` before the node listens, because it has to see every raft message to the node.
-        terms = self.terms = Terms(identity.dqlite_id, Indexes(node.commit_index))
+        terms = self.terms = Terms(identity.dqlite_id, Indexes(node.commit_index, node.stored_index))
         terms.following.committed = committed or Committed()
         self.identity = identity
         call = self._call(node, node.start)
@@ -188,6 +196,7 @@ class NodeManager:
             if identity is not None and commit_index is not None:
                 commit_record.save(self._directory.parent, identity, commit_index)
             node.stop()
+            self._after_stop()
 
         call = self._call(node, record_and_stop)
         await asyncio.wait({call}, timeout=limit_seconds)

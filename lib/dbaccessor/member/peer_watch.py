@@ -12,9 +12,13 @@ import contextlib
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from typing import NamedTuple
+
+import msgspec
 
 from dbaccessor import timing
 from dbaccessor.dqlite.raft.disk_log import LastEntry
+from dbaccessor.epoch import Epoch
 from dbaccessor.member.policy.cluster_identity import ClusterIdentity
 from dbaccessor.member.policy.situation import Peer
 from dbaccessor.network import peer_version
@@ -35,12 +39,22 @@ _ABSENCE_SECONDS = timing.REBOOT_SECONDS
 _ANNOUNCE_SECONDS = 0.25
 
 
+class StoredIndex(NamedTuple):
+    """At the Unix time `asked_at`, the node with this raft name had stored no entry after `log_index`."""
+
+    name: str
+    epoch: Epoch | None
+    log_index: int
+    asked_at: float
+
+
 @dataclass
 class _Record:
     """One peer's last response, or how long and why it has been silent."""
 
     conversation: Conversation
     answer: Answer | None = None
+    stored_index: StoredIndex | None = None
     asked_at: float = float("-inf")  # When the request for `answer` was sent.
     answered_at: float = float("-inf")
     steady_since: float = float("inf")  # Since when it has responded continuously with the same leader.
@@ -119,6 +133,10 @@ class PeerWatch:
             for i, r in self._records.items()
             if r.answer is not None and r.silent_since is None and now - r.answered_at < max_age_seconds
         }
+
+    def stored_indexes(self) -> list[StoredIndex]:
+        """Return each controller's last report on its log, however old."""
+        return [record.stored_index for record in self._records.values() if record.stored_index is not None]
 
     def polled_before(self, moment: float) -> frozenset[str]:
         """Return the ids of the controllers whose last response was requested before this monotonic time."""
@@ -242,6 +260,7 @@ class PeerWatch:
                 record.conversation.close()
             record = self._records[controller_id] = _Record(Conversation(self._dialer, address, patient=True))
         asked_at = time.monotonic()
+        unix_time = time.time()
         try:
             answer = await record.conversation.ask()
         except DialError as error:
@@ -265,6 +284,9 @@ class PeerWatch:
                 record, asked_at, f"{address} is now used by member {answer.controller_id or '(unknown)'} instead"
             )
             return
+        if answer.stored_index:
+            record.stored_index = StoredIndex(answer.name, answer.epoch, answer.stored_index, unix_time)
+            answer = msgspec.structs.replace(answer, stored_index=0)  # A new entry is no news for the worker.
         if record.problem or not _is_steady(record.answer, answer):
             record.steady_since = time.monotonic()
             record.changed_at = record.steady_since

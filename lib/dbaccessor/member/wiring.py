@@ -24,6 +24,8 @@ from dbaccessor.member.commit_recorder import CommitRecorder
 from dbaccessor.member.database_sizes import DatabaseSizes
 from dbaccessor.member.deleted_databases import DeletedDatabases
 from dbaccessor.member.executor import Executor
+from dbaccessor.member.history.keeper import Keeper
+from dbaccessor.member.history.recorder import Recorder
 from dbaccessor.member.index_check import IndexCheck
 from dbaccessor.member.known_members import KnownMembers
 from dbaccessor.member.leader import local_leader
@@ -87,7 +89,8 @@ class Parts:
         )
 
         self._gate: ChangeGate = ChangeGate(lambda: local_leader.connect(self.node))
-        self.node = NodeManager(self.store.data_dir)
+        self._history = Keeper(state_dir)
+        self.node = NodeManager(self.store.data_dir, after_stop=self._history.finish)
 
         self._create_network()
         self._create_peers()
@@ -220,6 +223,7 @@ class Parts:
             roles=self._roles,
             departure=self.departure,
             database_sizes=self.database_sizes,
+            history=self._history,
             start_permit=start_permit,
             cluster_view=self.cluster_view,
             workers=workers,
@@ -274,6 +278,7 @@ class Parts:
             drain=self.proxy.drain,
             write_locks=lambda view: held_locks.collect(view, self.proxy.admitted),
             database_sizes=self.database_sizes,
+            history=lambda: self._history.status,
             status_record=self.status_record,
             cluster_view=self.cluster_view,
             workers=workers,
@@ -304,10 +309,13 @@ class Parts:
         )
 
     def _create_optional(self) -> tuple[Watch, ...]:
-        """Return the concurrent parts that only affect speed, memory or reports. One that fails is restarted."""
+        """Return the concurrent parts that the member can serve without. One that fails is restarted."""
         return (
             SnapshotWriting(self.store.data_dir, self.node.pace_snapshots),
             self.database_sizes,
+            Recorder(
+                keeper=self._history, node=self.node, peers=self.peers, disk=self.disk, conf=lambda: self.roster.conf
+            ),
             IndexCheck(connector=self.databases.connector, cluster_view=self.cluster_view),
             DeletedDatabases(
                 databases=self.databases, cluster_view=self.cluster_view, commit_index=self.node.commit_index

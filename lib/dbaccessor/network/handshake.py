@@ -156,6 +156,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `had_leader`: true if the node has had a leader within the last ten seconds.
     - `nearly_full`: the databases that are close to their limits (`dbaccessor.member.database_sizes`).
     - `free_pages`: the databases with the most free pages.
+    - `stored_index`: the last index on the node's disk at this moment, or 0 (`dbaccessor.member.history.recorder`).
+    - `history_since`: the oldest time in the member's data history, or "".
     - `version`: the release (`dbaccessor.network.peer_version`).
     - `can_shrink`: true while the node runs, because 0.11.0 refuses to work with a node without it.
     - `stall`: set while commits have stalled (`dbaccessor.member.stall_watch`). `local_stall` is this node's own,
@@ -191,6 +193,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     workers: Workers = Workers()
     nearly_full: tuple[DatabaseSize, ...] = ()
     free_pages: tuple[DatabaseSize, ...] = ()
+    stored_index: int = 0
+    history_since: str = ""
     can_shrink: bool = False
     # In the JSON, this field is still called "bereft-at", because 0.11.0 knows only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")

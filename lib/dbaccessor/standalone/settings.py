@@ -54,6 +54,7 @@ class Options(TypedDict, total=False):
     network_latency_ms: int | str | None
     local_reads: bool | str | None
     max_value_mib: int | str | None
+    history_hours: int | str | None
 
 
 @dataclass(frozen=True)
@@ -79,6 +80,7 @@ class Settings:
     listen: str | None = None
     local_reads: bool = True
     max_value_mib: int | None = None
+    history_hours: int = conf.HISTORY_DEFAULT_HOURS
 
     @property
     def listed_id(self) -> str:
@@ -190,6 +192,13 @@ def parse(directory: Location | None, address: str | None, members: Members, **o
         listen=str(member_names.host_and_port("listen", listen)) if listen else None,
         local_reads=argument_values.switch("local_reads", options.get("local_reads"), default=Settings.local_reads),
         max_value_mib=value_mib or None,
+        history_hours=argument_values.number(
+            "history_hours",
+            options.get("history_hours"),
+            default=Settings.history_hours,
+            lowest=0,
+            highest=conf.MAX_HISTORY_HOURS,
+        ),
     )
     if problem := _problem(settings):
         raise errors.Refused(problem)

@@ -14,7 +14,7 @@ import typer
 from controller.hactl import output
 from controller.hactl.output import Format, FormatOption
 from controller.unit import control_client, unix_http
-from controller.unit.failure import Failure
+from controller.unit.failure import USAGE, Failure
 from dbaccessor import errors
 from dbaccessor.backup import new_file, pipes, progress, removed_databases
 from dbaccessor.backup.archive import BadArchive, Manifest
@@ -47,6 +47,13 @@ def backup(
     unlisted: Annotated[
         bool, typer.Option(help="Allow a database that `hactl sql .namespaces` does not list.")
     ] = False,
+    at: Annotated[
+        str | None,
+        typer.Option(
+            help="Save one --namespace, and the controller database, as they were at this time in the data history.",
+            metavar="TIME",
+        ),
+    ] = None,
     format: FormatOption = Format.TEXT,
 ) -> None:
     """Back up all databases to one verified file.
@@ -60,7 +67,9 @@ def backup(
       hactl backup - | gzip > ha.tar.gz
       hactl backup --check /root/ha-2026-11-22.tar
     """
-    manifest = _check(file) if check else _write(context.obj, file, namespace, unlisted)
+    if at is not None and (check or len(namespace or ()) != 1):
+        raise Failure("--at requires exactly one --namespace, and cannot be combined with --check", USAGE)
+    manifest = _check(file) if check else _write(context.obj, file, namespace, unlisted, at)
     name = pipes.input_name(file) if check else pipes.output_name(file)
     with redirect_stdout(sys.stdout if check else backup_files.message_stream(file)):
         output.print_result(format, {"file": str(file), **msgspec.to_builtins(manifest)}, lines(name, manifest, check))
@@ -77,7 +86,7 @@ def lines(file: Path | str, manifest: Manifest, checked: bool) -> list[str]:
     return [head, *saved, *filter(None, [removed_databases.left_out(manifest)])]
 
 
-def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: bool) -> Manifest:
+def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: bool, at: str | None) -> Manifest:
     request = {"databases": namespaces, "unlisted": unlisted}
     try:
         with (
@@ -86,10 +95,16 @@ def _write(state_dir: Path, file: Path, namespaces: list[str] | None, unlisted: 
             new_file.replacing(path) as out,
             progress.on_terminal("copying from the leader") as indicator,
         ):
-            _download(state_dir, request, lambda part: indicator.set("writing", out.append(part)))
+            if at is None or not namespaces:
+                _download(state_dir, request, lambda part: indicator.set("writing", out.append(part)))
+            else:
+                from dbaccessor.cli import history  # The other subcommands start faster without it.
+
+                indicator.set("reading the data history")
+                history.write_backup(state_dir, namespaces[0], at, path.parent, out.append)
             indicator.set("checking the backup")
             return out.finish()
-    except (BadArchive, errors.Refused) as error:
+    except (BadArchive, errors.DbAccessorError) as error:
         raise Failure(str(error)) from error
     except OSError as error:
         raise Failure(f"{pipes.output_name(file)} was not written: {error.strerror or error}") from error

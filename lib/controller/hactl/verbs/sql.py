@@ -66,7 +66,7 @@ class Shell:
     seconds: float
     unlisted: bool
     indent: int = 2
-    may_write: bool = False  # With --write, hactl runs one statement without the shell.
+    may_write: bool = False  # Each statement is then committed on its own.
 
     def commands(self) -> Mapping[str, loop.Command]:
         return {
@@ -76,8 +76,16 @@ class Shell:
         }
 
     def execute(self, statement: str) -> None:
-        answer = self.read(statement)
-        self.print_result(answer, answer.lines())
+        if self.may_write:
+            self.commit(statement)
+        else:
+            answer = self.read(statement)
+            self.print_result(answer, answer.lines())
+
+    def commit(self, statement: str) -> None:
+        outcome = self.write(statement, apply=True)
+        document = {"rows-affected": outcome.rows_affected, **({"schema": True} if outcome.schema else {})}
+        self.print_result(document, [f"done: {'schema' if outcome.schema else _format_row_count(outcome)} changed"])
 
     def warn(self, sentence: str) -> None:
         output.warn(sentence)
@@ -159,7 +167,7 @@ def sql(
     """Query a database, or modify it with --write.
 
     Without a statement, starts an interactive shell. Statements run on the leader. With --format json, each statement
-    read from stdin produces one line of output.
+    read from stdin produces one line of output. With --write --yes, each is committed as its own transaction.
 
     \b
     Examples:
@@ -174,8 +182,8 @@ def sql(
     if limit is None and format is SqlFormat.TEXT and sys.stdout.isatty():
         limit = _TERMINAL_ROWS
     shell = Shell(context.obj, namespace, format, limit, timeout, unlisted)
-    if write and statement is None:
-        raise Failure("--write requires a single statement as an argument", USAGE)
+    if write and statement is None and (not yes or sys.stdin.isatty()):
+        raise Failure("--write requires a single statement as an argument, or --yes and a script on stdin", USAGE)
     if write and statement is not None:
         _write(shell, statement, yes)
         return
@@ -187,6 +195,7 @@ def sql(
             loop.run_terminal(shell)
         else:
             shell.indent = 0
+            shell.may_write = write
             loop.run_script(shell)
     except loop.Quit:
         pass
@@ -200,9 +209,7 @@ def _write(shell: Shell, statement: str, yes: bool) -> None:
     output.warn(f"in {shell.database}, as one transaction on the leader, this changes {effect}: {statement.strip()}")
     if not yes and not (sys.stdin.isatty() and output.confirm("commit this change?")):
         raise Failure("nothing was changed: add --yes to commit the change")
-    outcome = shell.write(statement, apply=True)
-    document = {"rows-affected": outcome.rows_affected, **({"schema": True} if outcome.schema else {})}
-    shell.print_result(document, [f"done: {'schema' if outcome.schema else _format_row_count(outcome)} changed"])
+    shell.commit(statement)
 
 
 def _describe_effect(preview: Outcome) -> str:

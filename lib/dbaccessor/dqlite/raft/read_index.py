@@ -68,12 +68,15 @@ class AppendEntries(NamedTuple):
 class Indexes:
     """Tracks a node's log indexes during one run, from the messages that pass through its proxy.
 
-    `read_commit` returns the node's commit index, or None if it is not running. `committed` is the newest term and
-    commit index in a leader's message, sent or received. Any thread may read `committed`. Only the proxy's thread uses
-    the rest.
+    `read_commit` returns the node's commit index, or None if it is not running. `read_stored` returns the last index on
+    its disk, or 0. `committed` is the newest term and commit index in a leader's message, sent or received. Any thread
+    may read `committed`. Only the proxy's thread uses the rest.
     """
 
-    def __init__(self, read_commit: Callable[[], int | None] = lambda: None) -> None:
+    def __init__(
+        self, read_commit: Callable[[], int | None] = lambda: None, read_stored: Callable[[], int] = int
+    ) -> None:
+        self.read_stored = read_stored
         self.committed = (0, 0)
         self._read_commit = read_commit
         self._term = 0  # The last term in which the node has sent an entry of that same term.

@@ -388,6 +388,8 @@ class Proxy:
             answer = msgspec.structs.replace(answer, entry=entry)
         if refusal is None and hello.purpose == "identity" and hello.controller_id:
             answer = self.admitted.add_locks(answer)
+            if (terms := self._terms_of(answer.dqlite_id)) is not None:
+                answer = msgspec.structs.replace(answer, stored_index=terms.indexes.read_stored())
         code, reason = refusal or ("", "")
         response = msgspec.structs.replace(answer, accepted=refusal is None, reason=reason, code=code)
         if refusal is not None and admission.is_old_client(hello, refusal):

@@ -29,7 +29,7 @@ from dbaccessor.problems.catalogue import Code
 from dbaccessor.problems.problem import Problem
 from dbaccessor.state.disk_health import Disk
 from dbaccessor.state.identity import Identity, Known, controller_of
-from dbaccessor.status import Cluster, Conf, Health, Status, Wait, Workers, without_node_ids
+from dbaccessor.status import Cluster, Conf, Health, History, Status, Wait, Workers, without_node_ids
 from dbaccessor.status import Member as ShownMember
 from dbaccessor.support import natural_order
 from dbaccessor.support.text import host_port
@@ -58,6 +58,7 @@ class StatusDocument:
     status_record: StatusRecord
     cluster_view: Callable[[], ClusterView]
     workers: Callable[[], Workers] = Workers
+    history: Callable[[], History] = History
     write_locks: Callable[[ClusterView], Sequence[WriteLock]] = lambda _: []
 
     def build(self) -> Status:
@@ -96,6 +97,7 @@ class StatusDocument:
             nearly_full=list(self.database_sizes.nearly_full) if cluster_section is not None else [],
             free_pages=list(self.database_sizes.free_pages) if cluster_section is not None else [],
             write_locks=self.write_locks(view),
+            history=self.history(),
             certificate_expiry=expiry.isoformat() if expiry is not None else None,
             conf=conf_section,
             cluster=cluster_section,
@@ -274,6 +276,7 @@ def _build_cluster_section(
                 here=m.dqlite_id == identity.dqlite_id,
                 failure_domain=latest_answers[m.dqlite_id].failure_domain if m.dqlite_id in latest_answers else "",
                 version=latest_answers[m.dqlite_id].version if m.dqlite_id in latest_answers else "",
+                history_since=latest_answers[m.dqlite_id].history_since if m.dqlite_id in latest_answers else "",
                 unit=units.get(controller_of(m.name), ""),
                 lag=lags.get(m.dqlite_id),
                 absence="" if m.dqlite_id in alive_ids else view.absences.get(controller_of(m.name), ""),

@@ -52,6 +52,7 @@ def write(
         failure_domain=settings.failure_domain,
         listen=settings.listen,
         max_value_mib=settings.max_value_mib,
+        history_hours=settings.history_hours,
         changes=effective.changes,
         kept=effective.kept,
         forgotten=effective.forgotten,

@@ -4,10 +4,12 @@ import asyncio
 import contextlib
 import hashlib
 import os
+import re
 import signal
 import sqlite3
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import msgspec
@@ -18,6 +20,7 @@ from clusters.embedded_members import Members
 from dbaccessor.backup import archive, checking, target_member
 from dbaccessor.cli import backups, entry_point
 from dbaccessor.epoch import Epoch
+from dbaccessor.member.history import moments
 from dbaccessor.standalone import settings
 from dbaccessor.state import backup_times
 from dbaccessor.support import files
@@ -231,18 +234,34 @@ def test_documented_commands_for_files_directories_and_pipes_work(shell, tmp_pat
     assert "no database maim" in shell("dbaccessor export shop.tar out --database maim", 1)
 
 
-def test_documented_steps_undo_an_accidental_delete_and_keep_later_writes(shell, alone, directory, tmp_path):
+def test_documented_steps_undo_an_accidental_delete_and_keep_later_writes(shell, alone, directory):
+    def guide(number):
+        return "\n".join(typed_commands.commands("undo-a-delete", "With the library", number))
+
+    def wait_for_sample():
+        now = time.time()
+        alone.wait_for_status(0, lambda _: any(moment.sample.until > now for moment in moments.read(directory)))
+
+    orders = [(n, "ada" if n % 10 else "bob", n / 10) for n in range(12_000)]
     with contextlib.closing(alone.connect(autocommit=True)) as db:
         db.execute("CREATE TABLE orders (id INTEGER PRIMARY KEY, customer, total)")
-        db.execute("INSERT INTO orders VALUES (1, 'ada', 0.1), (2, 'ada', NULL), (3, 'bob', 3)")
-        assert run("backup", directory, tmp_path / "shop.tar") == 0
+        db.executemany("INSERT INTO orders VALUES (?, ?, ?)", orders)
+        wait_for_sample()
+        began = moments.show(max(moment.sample.since for moment in moments.read(directory)))
         db.execute("DELETE FROM orders WHERE customer = 'ada'")
         db.execute("UPDATE orders SET total = 4")
+        wait_for_sample()
 
-        shell(block("Undo a wrong DELETE"))
-        shell(f"python - <<'END'\n{block('Undo a wrong DELETE', 1)}\nEND")
+        *_, at = re.findall(r"(\S+) +10800\n", shell(f"{guide(0)} --from {began}"))
+        assert at in shell(re.sub(r"--at \S+", f"--at {at}", guide(2)))
+        shell(f"python - <<'END'\n{guide(3)}\nEND")
 
-        assert db.execute("SELECT * FROM orders").fetchall() == [(1, "ada", 0.1), (2, "ada", None), (3, "bob", 4)]
+        assert db.execute("SELECT * FROM orders").fetchall() == [(n, c, t if c == "ada" else 4) for n, c, t in orders]
+    assert "it begins at" in shell("dbaccessor export /var/lib/shop old.sqlite --at 2020-01-01T00:00", 1)
+    assert "no database maim at" in shell(f"dbaccessor export /var/lib/shop old.sqlite --at {at} --database maim", 1)
+    assert "has no data history" in shell(f"dbaccessor export before.sqlite old.sqlite --at {at}", 1)
+    alone.wait_for_status(0, lambda status: status["history"]["since"])
+    assert "data history since" in shell("dbaccessor status /var/lib/shop")
 
 
 @pytest.mark.long

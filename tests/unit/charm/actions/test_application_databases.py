@@ -118,6 +118,14 @@ def test_a_restored_database_replaces_the_current_one_without_deleting_it(model,
     assert model.told(again) == restored["database"]
 
 
+@pytest.mark.parametrize(
+    ("source", "cause"),
+    [({}, "either"), ({"file": "a.tar", "at": "2027-01-08T14:30Z"}, "either"), ({"at": "2027-01-08 14:30"}, "zone")],
+)
+def test_a_restore_needs_one_source_and_the_zone_of_a_time(model, source, cause):
+    assert cause in model.refusal("restore-database", database="app-shop", **source)
+
+
 def test_a_database_in_use_is_not_handed_over(model):
     model.relate(STORE)
 

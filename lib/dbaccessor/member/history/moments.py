@@ -1,0 +1,98 @@
+"""Finds the log index that belongs to a time, and parses and formats times for the user."""
+
+from __future__ import annotations
+
+import datetime
+import itertools
+import math
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from dbaccessor import errors
+from dbaccessor.dqlite.raft.file_format import Listing
+from dbaccessor.member.history import layout
+from dbaccessor.member.history.layout import Sample
+from dbaccessor.state.reading import StateReader
+from dbaccessor.status import Status
+
+
+class Moment(NamedTuple):
+    """A state that can be rebuilt from a snapshot in `directory`. If `is_live`, the node's own log continues it."""
+
+    sample: Sample
+    directory: Path
+    snapshot: int
+    is_live: bool
+
+    def existed_at(self, requested: float) -> float:
+        """Return the last time, up to `requested`, at which this state is known to have existed."""
+        return min(requested, max(self.sample.since, self.sample.until))
+
+
+class NotCovered(errors.Refused):
+    """This member's history lacks the time. Another member's may have it."""
+
+
+def read(state_dir: Path) -> Iterator[Moment]:
+    """Yield the states that the member's history can rebuild, in the order in which they were recorded."""
+    reader = StateReader(state_dir)
+    identity = reader.identity()
+    live_directory = None if identity is None else layout.directory_of(state_dir, identity)
+    live = Listing.of(reader.data_dir)  # This comes first, because a segment is linked before the node deletes it.
+    for log in layout.logs(state_dir):
+        is_live = log.directory == live_directory
+        ends = {snapshot: log.end_after(snapshot) for snapshot in reversed(log.snapshots)}
+        reaches = [(first, math.inf if is_live and layout.continues(live, end) else end) for first, end in ends.items()]
+        for sample in itertools.chain.from_iterable(map(log.samples, log.sample_numbers)):
+            snapshot = next((first for first, end in reaches if first <= sample.log_index <= end), None)
+            if snapshot is not None:
+                yield Moment(sample, log.directory, snapshot, is_live)
+
+
+def choose(moments: Sequence[Moment], requested: float) -> Moment:
+    """Return the newest state that existed within a second before `requested`. Raises Refused, or NotCovered."""
+    if requested > time.time():
+        raise errors.Refused(f"{show(requested)} is in the future: check the date and the time zone")
+    matches = [moment for moment in moments if moment.sample.covers(requested)]
+    if not matches:
+        raise NotCovered(f"this member's history does not include {show(requested)}: {offer(moments, requested)}")
+    if any(max(a.sample.since, a.sample.until) > b.sample.since for a, b in itertools.pairwise(matches)):
+        raise NotCovered(f"{show(requested)} occurred twice on this member, whose clock was set back")
+    return matches[-1]
+
+
+def offer(moments: Sequence[Moment], requested: float) -> str:
+    """Describe the nearest times that the history has."""
+    if not moments:
+        return "it is empty"
+    before = max((m.existed_at(requested) for m in moments if m.sample.since < requested), default=None)
+    after = min((m.sample.since for m in moments if m.sample.since > requested), default=None)
+    if before is None:
+        return f"it begins at {show(after or requested)}"
+    if after is None:
+        return f"it ends at {show(before)}"
+    return f"the nearest times that it has are {show(before)} and {show(after)}"
+
+
+def with_advice(error: NotCovered, status: Status, requested: float) -> NotCovered:
+    """Return the error with the reason for an empty history, and the members whose history begins early enough."""
+    reason = f", because {status.history.reason}" if status.history.reason else ""
+    names = [
+        member.unit or f"member {member.controller_id}"
+        for member in (status.cluster.members if status.cluster is not None else ())
+        if member.history_since
+        and not member.here
+        and datetime.datetime.fromisoformat(member.history_since).timestamp() <= requested
+    ]
+    return NotCovered(
+        f"{error}{reason}" + (f"; try {' or '.join(names)}, whose history begins before that time" if names else "")
+    )
+
+
+def show(unix_time: float, zone: datetime.tzinfo | None = None) -> str:
+    """Format a time, by default in the user's zone. It is rounded up, so that it selects the same state again."""
+    milliseconds = math.ceil(round(unix_time * 1000, 3))
+    moment = datetime.datetime.fromtimestamp(milliseconds / 1000, datetime.UTC).astimezone(zone)
+    return moment.isoformat(timespec="milliseconds" if moment.microsecond else "seconds")
