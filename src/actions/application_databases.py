@@ -163,7 +163,7 @@ class DatabaseActions(ops.Object):
                 words = ["backup", f"--namespace={params.database}", f"--at={params.at}"]
                 hactl_process.run(words, [str(folder / "history.tar")], log)
                 yield folder / "history.tar"
-        except errors.Refused as error:
+        except (times.BadTime, errors.Refused) as error:
             raise Failure(str(error)) from error
 
     def drop_database(self, event: ops.ActionEvent) -> None:

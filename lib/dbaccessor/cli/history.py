@@ -31,7 +31,7 @@ _PART_BYTES = 4 << 20
 
 def rebuild(directory: Path, database: str, at: str, work_dir: Path) -> tuple[dict[str, Path], float]:
     """Write the database and the controller database into `work_dir`. Return their files, and their state's time."""
-    requested = times.parse(at)
+    requested = _parse_time(at)
     replay = Replay(directory, database, work_dir)
     with _reading(directory, requested):
         moment = moments.choose(list(moments.read(directory)), requested)
@@ -74,12 +74,19 @@ def print_timeline(directory: Path, database: str, query: str | None, start: str
     """Print the query's first row at up to 21 times between `start` and `end`."""
     if not query:
         raise errors.Refused("the query is missing: add one, such as 'SELECT count(*) FROM orders'")
-    start_time = 0.0 if start is None else times.parse(start)
-    end_time = math.inf if end is None else times.parse(end)
+    start_time = 0.0 if start is None else _parse_time(start)
+    end_time = math.inf if end is None else _parse_time(end)
     with _reading(directory, start_time), tempfile.TemporaryDirectory(prefix="dbaccessor-timeline-") as work_dir:
         for point in timeline.run(Replay(directory, database, Path(work_dir)), directory, query, start_time, end_time):
             standard_output.print_line(f"{moments.show(point.time):29}  {plain(point.result)}")
             standard_output.flush()
+
+
+def _parse_time(text: str) -> float:
+    try:
+        return times.parse(text)
+    except times.BadTime as error:
+        raise errors.Refused(str(error)) from None
 
 
 @contextlib.contextmanager

@@ -5,15 +5,18 @@ from __future__ import annotations
 import datetime
 import re
 
-from dbaccessor import errors
 from dbaccessor.support.text import spelling
 
 
+class BadTime(ValueError):
+    """The text does not identify one point in time. The message gives an example that does."""
+
+
 def parse(text: str, *, needs_zone: bool = False) -> float:
-    """Return the Unix time for an ISO 8601 date and time. Without a zone, it is local time. Raises Refused."""
+    """Return the Unix time for an ISO 8601 date and time. Without a zone, it is local time. Raises BadTime."""
     text = spelling.clean(text)
     example = datetime.datetime.now(datetime.UTC).astimezone().isoformat(timespec="seconds")
-    incomplete = errors.Refused(f"{text[:80]!r} is not a date with a time of day: write it like {example}")
+    incomplete = BadTime(f"{text[:80]!r} is not a date with a time of day: write it like {example}")
     try:
         moment = datetime.datetime.fromisoformat(re.sub(r" ?UTC$", "Z", text.upper()))
         candidates = {moment.replace(fold=fold).timestamp() for fold in (0, 1)}
@@ -22,7 +25,7 @@ def parse(text: str, *, needs_zone: bool = False) -> float:
     if len(text) <= len("2000-01-01"):
         raise incomplete
     if moment.tzinfo is None and needs_zone:
-        raise errors.Refused(f"{text} has no time zone, and yours is unknown here: write it like {example}")
+        raise BadTime(f"{text} has no time zone, and yours is unknown here: write it like {example}")
     if len(candidates) > 1:
-        raise errors.Refused(f"{text} is ambiguous because the clocks changed then: add the offset, as in {example}")
+        raise BadTime(f"{text} is ambiguous because the clocks changed then: add the offset, as in {example}")
     return candidates.pop()

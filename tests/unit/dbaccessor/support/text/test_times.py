@@ -4,7 +4,6 @@ import time
 
 import pytest
 
-from dbaccessor import errors
 from dbaccessor.support.text import times
 
 NOON = 1_799_409_600  # 2027-01-08 12:00 UTC
@@ -37,10 +36,10 @@ def test_a_time_without_a_zone_is_local(text):
     ],
 )
 def test_an_incomplete_or_ambiguous_time_is_refused(text, cause):
-    with pytest.raises(errors.Refused, match=cause):
+    with pytest.raises(times.BadTime, match=cause):
         times.parse(text)
 
 
 def test_a_zone_can_be_required():
-    with pytest.raises(errors.Refused, match="no time zone"):
+    with pytest.raises(times.BadTime, match="no time zone"):
         times.parse("2027-01-08 13:00", needs_zone=True)
