@@ -125,6 +125,10 @@ static int dependencies_of_function(const FuncDef *function)
 	if (function->xSFunc == math1Func || function->xSFunc == math2Func || function->xSFunc == logFunc) {
 		return DEPENDS_ON_HOST;
 	}
+	/* The triggers of a watch call this. A transaction runs on the replica only if the leader has the same build. */
+	if (function->xSFunc == compileoptionusedFunc) {
+		return 0;
+	}
 	int is_constant = (function->funcFlags & (SQLITE_FUNC_CONSTANT | SQLITE_FUNC_SLOCHNG)) == SQLITE_FUNC_CONSTANT;
 	int is_aggregate = function->xFinalize != 0;
 	return is_constant || is_aggregate || depends_only_on_inputs(function) ? 0 : DEPENDS_ON_CONNECTION;

@@ -6,9 +6,9 @@
 
 #include <string.h>
 
-/* Raise this with any change to this file that changes a digest. Programs then leave their transactions to a leader of
- * another version. */
-#define VERSION 1
+/* Raise this with any change to this file or to a SQLite patch that changes a digest. Programs then leave their
+ * transactions to a leader of another version. */
+#define VERSION 2
 
 /* engine/sqlite_appendix.c */
 int dbaccessor_has_random_rowid(sqlite3 *db);

@@ -25,6 +25,7 @@ TESTS = {
     "large_entries": "tests/functional/dbaccessor/dqlite/test_large_entries.py",
     "deep_statements": "tests/functional/dbaccessor/dqlite/test_deep_statements.py",
     "sqlite_patches": "tests/functional/dbaccessor/dqlite/test_sqlite_patches.py",
+    "replace_patch": "tests/functional/dbaccessor/dqlite/test_replace_patch.py",
     "confinement": "tests/functional/dbaccessor/member/test_applications.py",
     "confined_clients": "tests/functional/dbaccessor/member/test_application_clients.py",
 }

@@ -5,9 +5,9 @@ before ours runs, or skip ours with RAISE(IGNORE). A new schema object gets the 
 create an empty index on the log, the *mark*, right after our triggers. A trigger that comes after the mark is either
 newer than ours, or one of ours that a migration has dropped and recreated.
 
-REPLACE deletes conflicting rows without firing a trigger. Our BEFORE trigger therefore notes the keys of those rows in
-*pending* entries, and the AFTER trigger logs a delete for each row that is gone. Pending entries have negative sequence
-numbers, so no watch reads them.
+In a stock SQLite, REPLACE deletes conflicting rows without firing a trigger. The engine's SQLite fires our delete
+triggers, which it recognizes by their names and the mark's. On any other, such as that of a 0.11.0 leader, the triggers
+log a doubt instead.
 
 The triggers and the log are stored in the database, so their names and the key format must not change.
 """
@@ -16,11 +16,10 @@ from __future__ import annotations
 
 import enum
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
-from dbaccessor.client.aio import conflicts
-from dbaccessor.client.aio.conflicts import Table
 from dbaccessor.sql.tokens import quoted, string_literal
 
 LOG: Final = "schema_change"
@@ -42,8 +41,28 @@ APPEND: Final = f"INSERT INTO {LOG} (name, operation, key)"
 # For each changed row, a trigger scans the schema objects that are newer than the mark. Marks are not counted, because
 # the watches of different tables would then keep overtaking each other.
 _MAX_NEWER_OBJECTS: Final = 10
-_IS_TRIGGER: Final = "type = 'trigger'"
-_IS_UNIQUE_INDEX: Final = "substr(sql, 1, 13) = 'CREATE UNIQUE'"
+REPORTS_REPLACE: Final = "sqlite_compileoption_used('REPLACE_FIRES_WATCH')"
+# Lists a table's columns, each with its position in the primary key, and its collation there.
+COLUMNS: Final = (
+    "SELECT c.name, c.pk, (SELECT term.coll FROM pragma_index_list(:table) AS i, pragma_index_xinfo(i.name) AS term"
+    " WHERE i.origin = 'pk' AND term.key AND term.cid = c.cid) FROM pragma_table_xinfo(:table) AS c ORDER BY c.pk"
+)
+
+
+@dataclass(frozen=True)
+class Table:
+    """A watched table. `key` has the columns that identify a row, each with its collation, and may be empty."""
+
+    name: str
+    key: Mapping[str, str]
+
+    @classmethod
+    def parse(cls, name: str, columns: Sequence[Sequence[Any]]) -> Table:
+        """Convert the rows of COLUMNS. Without a primary key, the key is a name for the rowid that no column hides."""
+        key = {column: collation or "BINARY" for column, position, collation in columns if position}
+        column_names = {column.lower() for column, *_ in columns}
+        rowid_names = [alias for alias in ("rowid", "_rowid_", "oid") if alias not in column_names]
+        return cls(name, key or dict.fromkeys(rowid_names[:1], "BINARY"))
 
 
 class Triggers(enum.Enum):
@@ -51,6 +70,7 @@ class Triggers(enum.Enum):
 
     CURRENT = "current"
     SLOW = "slow"  # The triggers are current, but the mark must move to the end of the schema.
+    PREVIOUS = "previous"  # They are those of 0.11.0, which are slower, but also work while that version leads.
     OUTDATED = "outdated"  # The log is complete so far, but the triggers must be recreated.
     BROKEN = "broken"  # Changes may be missing from the log.
 
@@ -64,10 +84,10 @@ def trigger_names(table: str) -> list[str]:
     return [f"{LOG}_{time}{operation}_{table}" for time in ("", "before_") for operation in OPERATIONS]
 
 
-def objects(table: str, is_relevant: str = f"{_IS_TRIGGER} OR {_IS_UNIQUE_INDEX}") -> str:
-    """Return the FROM and WHERE clauses that find the table's mark, its triggers and its explicit unique indexes."""
+def objects(table: str) -> str:
+    """Return the FROM and WHERE clauses that find the table's mark and its triggers."""
     return (
-        f"FROM sqlite_schema WHERE (tbl_name = {string_literal(table)} COLLATE NOCASE AND ({is_relevant}))"
+        f"FROM sqlite_schema WHERE (type = 'trigger' AND tbl_name = {string_literal(table)} COLLATE NOCASE)"
         f" OR (type = 'index' AND name = {string_literal(mark(table))})"
     )
 
@@ -77,24 +97,24 @@ def state_query(table: str) -> str:
     newer = f"SELECT count(*) FROM sqlite_schema WHERE rowid > o.position AND tbl_name <> '{LOG}'"
     details = f"json(iif(tbl_name = '{LOG}', json_array(sql, ({newer})), NULL))"
     return (
-        f"SELECT json_group_array(json_array(position, type, name, {details})) AS state"
-        f" FROM (SELECT rowid AS position, type, name, tbl_name, sql {objects(table)}) AS o"
+        f"SELECT json_group_array(json_array(position, name, {details})) AS state"
+        f" FROM (SELECT rowid AS position, name, tbl_name, sql {objects(table)}) AS o"
     )
 
 
 def judge(table: str, state: str) -> Triggers:
     """Return the state of a table's triggers, given the result of `state_query`."""
     rows = sorted(json.loads(state))
-    order = [name for _, kind, name, details in rows if kind == "trigger" or details]
+    order = [name for _, name, _ in rows]
     own_triggers = trigger_names(table)
     if mark(table) not in order:
         is_released_form = order[-3:] == own_triggers[:3] and own_triggers[3] not in order
         return Triggers.OUTDATED if is_released_form else Triggers.BROKEN
     if not set(own_triggers) <= set(order[: order.index(mark(table))]):
         return Triggers.BROKEN
-    sql, newer_objects = rows[-1][3] or (None, 0)
-    if sql != _create_mark(table, (rowid for rowid, kind, *_ in rows[:-1] if kind == "index")):
-        return Triggers.OUTDATED
+    sql, newer_objects = rows[-1][2] or ("", 0)
+    if sql != _create_mark(table):
+        return Triggers.PREVIOUS if sql.endswith("]'") else Triggers.OUTDATED
     return Triggers.SLOW if newer_objects > _MAX_NEWER_OBJECTS else Triggers.CURRENT
 
 
@@ -107,13 +127,14 @@ def renewal(table: Table, state: Triggers) -> Iterator[str]:
         for name, body in zip(trigger_names(table.name), bodies, strict=True):
             yield f"DROP TRIGGER IF EXISTS {quoted(name)}"
             yield f"CREATE TRIGGER {quoted(name)} {body}"
-        yield f"DELETE {_pending(table)}"
-    yield _create_mark(table.name, (index.rowid for index in table.indexes if index.sql and index.rowid))
+        # The triggers of 0.11.0 keep notes in entries with negative sequence numbers.
+        yield f"DELETE FROM {LOG} WHERE seq < 0 AND name = {string_literal(table.name)}"
+    yield _create_mark(table.name)
 
 
-def _create_mark(table: str, index_rowids: Iterable[int]) -> str:
-    """Return the mark's definition, which also records the unique indexes that the triggers know."""
-    return f"CREATE INDEX {quoted(mark(table))} ON {LOG} (seq) WHERE 0 AND 'unique: {sorted(index_rowids)}'"
+def _create_mark(table: str) -> str:
+    """Return the mark's definition, which also identifies the form of the triggers. In 0.11.0, it ends with a list."""
+    return f"CREATE INDEX {quoted(mark(table))} ON {LOG} (seq) WHERE 0 AND 'form 4'"
 
 
 def decode(key: str | bytes) -> tuple[Any, ...] | None:
@@ -150,72 +171,28 @@ def _encode(values: Sequence[str]) -> str:
 
 
 def _before(table: Table, operation: str) -> str:
-    """Return a trigger that notes conflicting rows, and logs a doubt if a newer trigger or unique index exists.
+    """Return a trigger that logs a doubt if a newer trigger exists, or if REPLACE could delete a row unseen.
 
-    It does so even for one that is dropped before any watch has seen it.
+    It does so even for a trigger that is dropped before any watch has seen it.
     """
-    doubts = [_has_newer(table, objects(table.name))]
-    kind = f"iif({_has_newer(table, objects(table.name, _IS_TRIGGER))}, '{DOUBT}', '{REPLACE_DOUBT}')"
-    conditions = list(conflicts.conditions(table))
-    sources = [_conflicting_row(table, operation, condition) for condition in conditions if operation != "delete"]
-    body = ""
-    if conditions and operation != "insert":  # The AFTER trigger logs the deletion of this key.
-        is_deleted = "1" if operation == "delete" else f"NOT ({_has_same_key(table.key)})"
-        body += f"DELETE {_pending(table)} AND {is_deleted} AND key = {_encode_key(table.key, 'old.')};"
-    if sources:
-        if has_unknown_values := conflicts.unknown_values(table):
-            doubts.append(_droppable(table, f"SELECT {has_unknown_values}"))
-        # Earlier entries remain after an upsert or an ignored row. Those of the other operation may still be needed,
-        # because another trigger can update the table in the middle of an insert.
-        body += f"DELETE {_pending(table)} AND operation = '{operation}' AND {_pending_row_exists(table)};"
-    for source in sources:
-        entry = f"(SELECT min(0, min(seq)) - 1 FROM {LOG}), {string_literal(table.name)}, '{operation}'"
-        body += f"INSERT INTO {LOG} (seq, name, operation, key) SELECT {entry}, found {source};"
-    has_work = [f"EXISTS (SELECT 1 {source})" for source in (*sources, _pending(table)) if conditions]
+    newest = f"SELECT name {objects(table.name)} ORDER BY rowid DESC LIMIT 1"
+    has_newer_trigger = f"({newest}) IS NOT {string_literal(mark(table.name))}"
+    may_miss_replace = "0" if operation == "delete" else f"NOT {REPORTS_REPLACE} AND {_may_replace_other_key(table)}"
+    kind = f"iif({has_newer_trigger}, '{DOUBT}', '{REPLACE_DOUBT}')"
     return (
-        f"BEFORE {operation.upper()} ON {quoted(table.name)} WHEN {' OR '.join(doubts + has_work)}"
-        f" BEGIN {body} {_doubt(table.name, ' OR '.join(doubts), kind)} {_trim()} END"
+        f"BEFORE {operation.upper()} ON {quoted(table.name)} WHEN {has_newer_trigger} OR {may_miss_replace}"
+        f" BEGIN {_doubt(table.name, '1', kind)} {_trim()} END"
     )
 
 
-def _has_newer(table: Table, source: str) -> str:
-    """Return a condition that holds unless the mark is the newest of these `objects`."""
-    return f"(SELECT name {source} ORDER BY rowid DESC LIMIT 1) IS NOT {string_literal(mark(table.name))}"
-
-
-def _conflicting_row(table: Table, operation: str, condition: str) -> str:
-    """Return the FROM and WHERE clauses that yield, as `found`, the key of the other row that meets a condition."""
-    own_row = "new" if operation == "insert" else "old"
-    is_own_row = " AND ".join(f"{column} IS {own_row}.{column} COLLATE BINARY" for column in map(quoted, table.key))
-    # A partial index may qualify its columns with the table's name, so the table has an alias only if it needs one.
-    source = quoted(table.name) + (" AS t" if table.name in ("new", "old") else "")
-    key = f"SELECT {_encode_key(table.key, '')} FROM {source} WHERE {condition} AND NOT ({is_own_row}) LIMIT 1"
-    return f"FROM (SELECT {_droppable(table, key)} AS found) WHERE found IS NOT NULL"
-
-
-def _droppable(table: Table, query: str) -> str:
-    """Return the query as a scalar subquery that stays valid after DROP COLUMN, which SQLite would otherwise refuse.
-
-    A name that no longer exists resolves to a placeholder in an outer query. That is 0, because `unknown_values` looks
-    for NULL.
-    """
-    placeholders = ", ".join(f"0 AS {quoted(column.name)}" for column in conflicts.named_columns(table)) or "1"
-    for alias in ("new", quoted(table.name)):
-        query = f"SELECT ({query}) FROM (SELECT {placeholders}) AS {alias}"
-    return f"({query})"
-
-
-def _pending(table: Table) -> str:
-    """Return the FROM and WHERE clauses that find the table's pending entries."""
-    return f"FROM {LOG} WHERE seq < 0 AND name = {string_literal(table.name)}"
-
-
-def _pending_row_exists(table: Table) -> str:
-    def value(number: int) -> str:
-        is_blob, item = (f"json_extract({LOG}.key, '$[{2 * number + offset}]')" for offset in (0, 1))
-        return f"iif({is_blob}, unhex({item}), {item})"
-
-    return _exists(table, "IS", [value(number) for number in range(len(table.key))])
+def _may_replace_other_key(table: Table) -> str:
+    """Return a condition that holds unless a row can only conflict with one that has exactly the same key."""
+    if any(collation.upper() != "BINARY" for collation in table.key.values()):
+        return "1"
+    return (
+        f"EXISTS (SELECT 1 FROM sqlite_schema WHERE tbl_name = {string_literal(table.name)} COLLATE NOCASE"
+        " AND type = 'index' AND (sql IS NULL OR substr(sql, 1, 13) = 'CREATE UNIQUE'))"
+    )
 
 
 def _exists(table: Table, equals: str, values: Sequence[str]) -> str:
@@ -230,10 +207,6 @@ def _exists(table: Table, equals: str, values: Sequence[str]) -> str:
 
 def _has_same_key(key: Mapping[str, str]) -> str:
     return " AND ".join(f"old.{column} IS new.{column} COLLATE BINARY" for column in map(quoted, key))
-
-
-def _encode_key(key: Mapping[str, str], prefix: str) -> str:
-    return _encode([prefix + quoted(name) for name in key])
 
 
 def _after(table: Table, operation: str) -> str:
@@ -255,10 +228,6 @@ def _after(table: Table, operation: str) -> str:
         body = log("update", "new", same_key) + log("delete", "old", key_changed) + log("insert", "new", key_changed)
     else:
         body = log(operation, "new" if operation == "insert" else "old")
-    if any(conflicts.conditions(table)):
-        # A delete does this too, because a cascade from the replaced row can delete the one that is being updated.
-        replaced = f"{_pending(table)} AND NOT {_pending_row_exists(table)}"
-        body = f"{APPEND} SELECT name, 'delete', key {replaced} GROUP BY key; DELETE {replaced}; {body}"
     return f"AFTER {operation.upper()} ON {quoted(table.name)} BEGIN {body} {_trim()} END"
 
 

@@ -16,7 +16,7 @@ from typing import Any, Final, Literal, Protocol
 
 from dbaccessor import errors
 from dbaccessor.client import retry
-from dbaccessor.client.aio import changelog, conflicts
+from dbaccessor.client.aio import changelog
 from dbaccessor.client.aio.changelog import LOG as LOG
 from dbaccessor.client.aio.changelog import Triggers
 from dbaccessor.client.aio.transaction import Transaction
@@ -66,6 +66,7 @@ class Watch:
         self._state_sql = changelog.state_query(self._table)
         self._position = after
         self._deadline_seconds = deadline_seconds
+        self._has_renewed = False
         self._ready: collections.deque[Change] = collections.deque()
 
     async def start(self) -> str:
@@ -89,7 +90,8 @@ class Watch:
     async def _poll(self, position: str) -> bool:
         """Read the entries after `position`. Return whether there were any."""
         triggers, entries = await self._read(position)
-        if triggers in (Triggers.OUTDATED, Triggers.SLOW):
+        # A watch of 0.11.0 restores its own triggers, so replacing them more than once would never end.
+        if triggers in (Triggers.OUTDATED, Triggers.SLOW) or (triggers is Triggers.PREVIOUS and not self._has_renewed):
             await self._renew()
         for entry_position, name, operation, key in entries:
             if problem := self._enqueue(entry_position, name, operation, key):
@@ -124,7 +126,7 @@ class Watch:
         if (name, operation, key) == (LOG, changelog.DOUBT, self._table):
             return "another trigger ran before the watch's, or the table was rebuilt"
         if (name, operation, key) == (LOG, changelog.REPLACE_DOUBT, self._table):
-            return "REPLACE may have deleted a row, through a new unique index or a column's default"
+            return "REPLACE may have deleted a row while the leader or the table's triggers were those of 0.11.0"
         if name != self._table:
             return None
         if operation == changelog.BEGAN:
@@ -141,9 +143,11 @@ class Watch:
 
     async def _renew(self) -> str:
         deadline = asyncio.get_running_loop().time() + self._deadline_seconds
-        return await retry.run_idempotent(
+        position = await retry.run_idempotent(
             lambda: self._database.run(self._install, deadline_seconds=retry.left(deadline)), deadline
         )
+        self._has_renewed = True
+        return position
 
     async def _install(self, tx: Transaction) -> str:
         """Make the table's triggers current, and return the log's last position."""
@@ -153,6 +157,8 @@ class Watch:
         if not await tx.query("SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ?", (LOG,)):
             await tx.execute(changelog.CREATE)
             triggers = Triggers.BROKEN
+        if triggers is Triggers.PREVIOUS and not (await tx.query(f"SELECT {changelog.REPORTS_REPLACE}")).scalar():
+            triggers = Triggers.CURRENT
         if triggers is not Triggers.CURRENT:
             for sql in changelog.renewal(table, triggers):
                 await tx.execute(sql)
@@ -161,13 +167,11 @@ class Watch:
             await tx.execute(f"{changelog.APPEND} VALUES (?, ?, NULL)", (self._table, changelog.BEGAN))
         return str((await tx.query(last_position_sql)).scalar())
 
-    async def _describe(self, tx: Transaction) -> conflicts.Table:
-        values = {"table": self._table}
-        columns = [conflicts.Column(*row) for row in await tx.query(conflicts.COLUMNS, values)]
+    async def _describe(self, tx: Transaction) -> changelog.Table:
+        columns = (await tx.query(changelog.COLUMNS, {"table": self._table})).rows
         if not columns or self._table == LOG:
             raise errors.Refused(f"table {self._table} does not exist or cannot be watched")
-        indexes = [conflicts.Index.parse(row) for row in await tx.query(conflicts.INDEXES, values)]
-        table = conflicts.Table(self._table, columns, indexes, (await tx.query(conflicts.HAS_ROWID, values)).scalar())
+        table = changelog.Table.parse(self._table, columns)
         if not table.key:
             raise errors.Refused(f"the columns of {self._table} hide its rowid: give the table a primary key")
         return table

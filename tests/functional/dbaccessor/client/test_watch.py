@@ -9,7 +9,7 @@ import struct
 import pytest
 
 import dbaccessor
-from dbaccessor.client.aio import changelog, conflicts
+from dbaccessor.client.aio import changelog
 from dbaccessor.client.aio.schema import quoted
 
 
@@ -241,7 +241,7 @@ def test_a_change_that_a_cascade_undoes_raises_changes_missed(play):
 # Each is a schema with two rows, a statement, and the changes that it makes.
 REPLACEMENTS = {
     "column": ("(k PRIMARY KEY, a UNIQUE, b)", "REPLACE INTO t VALUES (3, 'a', 0)", "-1 +3"),
-    "two rows": ("(k INTEGER PRIMARY KEY, a UNIQUE, b UNIQUE)", "REPLACE INTO t VALUES (NULL, 'a', 20)", "-1 -2 +3"),
+    "two rows": ("(k INTEGER PRIMARY KEY, a UNIQUE, b UNIQUE)", "REPLACE INTO t VALUES (NULL, 'a', 20)", "-2 -1 +3"),
     "one row twice": (
         "(k PRIMARY KEY, a UNIQUE, b UNIQUE) WITHOUT ROWID",
         "REPLACE INTO t VALUES (3, 'a', 10)",
@@ -264,6 +264,28 @@ REPLACEMENTS = {
         "(k PRIMARY KEY, a, b, c AS (length(a) + b) UNIQUE)",
         "UPDATE OR REPLACE t SET b = 10 WHERE k = 2",
         "-1 ~2",
+    ),
+    "affinity in an expression": (
+        "(k PRIMARY KEY, a, b INT); CREATE UNIQUE INDEX i ON t (CASE WHEN b = '10' THEN a END)",
+        "REPLACE INTO t VALUES (3, 'a', 10)",
+        "-1 +3",
+    ),
+    "generated id": (
+        "(k INTEGER PRIMARY KEY, a, b); CREATE UNIQUE INDEX i ON t (a, k % 2)",
+        "REPLACE INTO t VALUES (NULL, 'a', 0)",
+        "-1 +3",
+    ),
+    "default": ("(k PRIMARY KEY, a NOT NULL DEFAULT 'a' UNIQUE, b)", "REPLACE INTO t VALUES (3, NULL, 0)", "-1 +3"),
+    "index that no watch has seen": (
+        "(k PRIMARY KEY, a, b)",
+        "CREATE UNIQUE INDEX i ON t (a); REPLACE INTO t VALUES (3, 'a', 0); DROP INDEX i",
+        "-1 +3",
+    ),
+    "update to another row's key": ("(k PRIMARY KEY, a, b)", "UPDATE OR REPLACE t SET k = 1 WHERE k = 2", "-2 +1"),
+    "cascade to the updated row": (
+        "(k INTEGER PRIMARY KEY, a, b, parent REFERENCES t ON DELETE CASCADE)",
+        "UPDATE t SET parent = 1 WHERE k = 2; UPDATE OR REPLACE t SET k = 1 WHERE k = 2",
+        "~2 -1 -2",
     ),
     "no replacement": (
         "(k PRIMARY KEY, a UNIQUE, b)",
@@ -323,83 +345,6 @@ def test_replace_reports_keys_of_every_type_and_a_key_that_only_compares_equal(p
     play(story)
 
 
-@pytest.mark.parametrize(
-    ("schema", "script"),
-    [
-        ("", "CREATE UNIQUE INDEX i ON job (more); REPLACE INTO job VALUES (2, 0, 'a'); DROP INDEX i"),
-        ("CREATE UNIQUE INDEX i ON job (more)", "REPLACE INTO job VALUES (2, 0, NULL)"),
-    ],
-)
-def test_a_replace_that_the_triggers_cannot_foresee_raises_changes_missed(play, schema, script):
-    async def story(db):
-        await db.executescript(
-            f"ALTER TABLE job ADD more NOT NULL DEFAULT 'a'; INSERT INTO job (id) VALUES (1); {schema}"
-        )
-        changes = await started(db)
-
-        await db.executescript(script)
-
-        with pytest.raises(dbaccessor.ChangesMissed, match="REPLACE"):
-            await anext(changes)
-
-    play(story)
-
-
-def test_a_watch_follows_the_unique_indexes_of_its_table(play):
-    async def story(db):
-        changes = await started(db)
-        await db.executescript("INSERT INTO job VALUES (1, 'a'); CREATE UNIQUE INDEX i ON job (state)")
-        await anext(changes)
-
-        await db.executescript("REPLACE INTO job VALUES (2, 'a'); DROP INDEX i")
-
-        assert await so_far(db, changes) == [("delete", 1), ("insert", 2)]
-        await db.execute("ALTER TABLE job DROP state")
-
-    play(story)
-
-
-@pytest.mark.parametrize(
-    "index",
-    [
-        "CREATE UNIQUE INDEX i ON job (more)",
-        "CREATE UNIQUE INDEX i ON job (lower(more), id)",
-        "CREATE UNIQUE INDEX i ON job (id, state) WHERE job.more <> 'b'",
-        "ALTER TABLE job ADD twice AS (2 * id); CREATE UNIQUE INDEX kept ON job (twice)",
-    ],
-)
-def test_the_triggers_let_a_column_be_dropped_and_keep_reporting_replace(play, index):
-    async def story(db):
-        await db.executescript(
-            f"ALTER TABLE job ADD more NOT NULL DEFAULT 'a'; CREATE UNIQUE INDEX s ON job (state); {index}"
-        )
-        changes = await started(db)
-
-        await db.executescript("DROP INDEX IF EXISTS i; ALTER TABLE job DROP more")
-        await db.execute("REPLACE INTO job VALUES (1, 'a'), (2, 'a')")
-
-        assert await so_far(db, changes) == [("insert", 1), ("delete", 1), ("insert", 2)]
-
-    play(story)
-
-
-def test_a_new_unique_index_logs_nothing_at_which_a_0_10_0_watch_stops(play):
-    doubts = "SELECT count(*) FROM schema_change WHERE operation = 'doubt'"
-
-    async def story(db):
-        await started(db)
-
-        await db.executescript("CREATE UNIQUE INDEX i ON job (state); INSERT INTO job VALUES (1, 1)")
-        assert await db.scalar(doubts) == 0
-
-        await db.executescript(
-            f"{trigger('SELECT 1')}; CREATE UNIQUE INDEX j ON job (-state); INSERT INTO job VALUES (2, 2)"
-        )
-        assert await db.scalar(doubts) == 1
-
-    play(story)
-
-
 def test_triggers_scan_few_schema_objects_after_the_schema_has_grown(play):
     newer = "SELECT count(*) FROM sqlite_schema WHERE rowid > (SELECT rowid FROM sqlite_schema WHERE name = ?)"
     tables = [f"t{number}" for number in range(12)]
@@ -421,21 +366,21 @@ def test_triggers_scan_few_schema_objects_after_the_schema_has_grown(play):
     play(story)
 
 
-def test_triggers_from_0_10_0_are_replaced_without_interrupting_the_watch(play, monkeypatch):
+@pytest.mark.parametrize("condition", ["0", "0 AND 'unique: [9]'"], ids=["0.10.0", "0.11.0"])
+def test_triggers_of_a_release_are_replaced_without_interrupting_the_watch(play, monkeypatch, condition):
+    mark = f'CREATE INDEX "schema_change_mark_job" ON schema_change (seq) WHERE {condition}'
+
     async def story(db):
         await db.execute("CREATE UNIQUE INDEX i ON job (state)")
         with monkeypatch.context() as patch:
-            patch.setattr(conflicts, "conditions", lambda _: ())
-            patch.setattr(changelog, "_create_mark", lambda *_: mark)
-            changes = await started(db)
-        await db.execute("INSERT INTO job VALUES (1, 'a')")
-        assert (await anext(changes)).key == (1,)
+            patch.setattr(changelog, "_create_mark", lambda _: mark)
+            changes = db.watch("job", after=await db.watch("job").start())
 
-        await db.execute("REPLACE INTO job VALUES (2, 'a')")
+        await db.executescript("INSERT INTO job VALUES (1, 'a'); REPLACE INTO job VALUES (2, 'a')")
 
-        assert await so_far(db, changes) == [("delete", 1), ("insert", 2)]
+        assert await so_far(db, changes) == [("insert", 1), ("delete", 1), ("insert", 2)]
+        assert not await db.read("SELECT 1 FROM sqlite_schema WHERE sql = ?", [mark])
 
-    mark = 'CREATE INDEX "schema_change_mark_job" ON schema_change (seq) WHERE 0'
     play(story)
 
 

@@ -3,6 +3,7 @@
 from mutation.change import Change
 
 _WATCH = "tests/functional/dbaccessor/client/test_watch.py"
+_REPLACE = "tests/functional/dbaccessor/dqlite/test_replace_patch.py"
 
 CHANGES = (
     Change(
@@ -24,10 +25,10 @@ CHANGES = (
         f"{_WATCH}::test_a_rebuild_that_keeps_the_triggers_raises_changes_missed",
     ),
     Change(
-        "a watch misses a row that REPLACE deletes",
-        "dbaccessor.client.aio.conflicts:conditions",
-        "lambda table: ()",
-        f"{_WATCH}::test_rows_that_replace_deletes_are_reported",
+        "a watch silently misses a row that REPLACE deletes under a 0.11.0 leader",
+        "dbaccessor.client.aio.changelog:_may_replace_other_key",
+        'lambda table: "0"',
+        f"{_REPLACE}::test_a_stock_sqlite_logs_a_doubt_wherever_replace_can_delete_another_key",
     ),
     Change(
         "a watch writes into the user's table schema_change",

@@ -205,12 +205,13 @@ def test_a_watch_sees_a_transaction_from_the_replica(site):
             await watch.start()
             with site.db.transaction():
                 site.db.execute(ADD, ("news",))
+                site.db.execute("REPLACE INTO page (title) VALUES ('news')")
                 assert obstacle(site.db) is None
-            return await asyncio.wait_for(anext(watch), 30)
+            return [await asyncio.wait_for(anext(watch), 30) for _ in range(3)]
 
-    change = asyncio.run(story())
+    changes = asyncio.run(story())
 
-    assert (change.operation, change.key) == ("insert", (2,))
+    assert [(change.operation, *change.key) for change in changes] == [("insert", 2), ("delete", 2), ("insert", 3)]
 
 
 # The value says whether the statement leaves nothing behind.
