@@ -63,6 +63,7 @@ struct client {
 	bool may_vacuum;
 	bool runs_own_sql;
 	bool runs_shared_sql;
+	struct series *compiling_series; /* NULL unless a series is compiling a statement. */
 	bool has_own_settings; /* A pragma or a temporary object may change what a statement does. */
 	bool is_declared_writer;
 	bool forgets_rowid;
@@ -129,6 +130,10 @@ void shared_commit_check_time(struct client *client);
 /* One of these two completes the answer to each request. */
 void shared_commit_count(struct client *client, uint64_t *last_insert_id, uint64_t *rows_affected);
 void shared_commit_explain(struct client *client, int *code, const char **message);
+
+/* series.c. Both run in the thread pool. The second is the authorizer's test for `compiling_series`. */
+int series_run(struct raft_io_async_work *work);
+bool series_admits(struct series *series, int action, const char *first, const char *second);
 
 /* client_threads.c */
 int client_threads_submit(struct client *client, raft_io_async_work_cb done);

@@ -148,7 +148,7 @@ static int on_submit(struct gateway *gateway, raft_io_async_work_cb done)
 	}
 	client_transactions_note_position(client);
 	write_locks_note_statement(client);
-	client->work = gateway->work.work;
+	client->work = gateway->req->type == DQLITE_REQUEST_SERIES ? series_run : gateway->work.work;
 	if (shared_commit_is_asked(client)) {
 		done = shared_commit_prepare(client, done);
 	}

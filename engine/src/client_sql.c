@@ -94,6 +94,13 @@ static void take_writer_token(sqlite3_context *context, int count, sqlite3_value
 	take_reader_token(context, count, arguments);
 }
 
+/* See `protocol` in lib/dbaccessor/dqlite/protocol/base_connection.py. */
+static void report_protocol(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count, (void)arguments;
+	sqlite3_result_int(context, 1);
+}
+
 /* See lib/dbaccessor/sql/result_columns.py. With a second argument, this returns the declared types, not the names. */
 static void describe_columns(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
@@ -169,6 +176,7 @@ static const struct {
 } FUNCTIONS[] = {
 	{ "ha_controller_token", 1, take_reader_token },
 	{ "ha_controller_writer_token", 1, take_writer_token },
+	{ "ha_controller_protocol", 0, report_protocol },
 	{ "ha_controller_columns", 1, describe_columns },
 	/* The same function, for the declared types. */
 	{ "ha_controller_columns", 2, describe_columns },

@@ -60,8 +60,9 @@ static bool is_allowed(const struct client *client, int action, const char *firs
 	}
 }
 
-/* A write in a shared commit may run on another client's connection. So it may change rows, and nothing else. */
-static bool is_shareable(int action, const char *first, const char *second)
+/* A write in a shared commit may run on another client's connection, and one in a series has not been checked by its
+ * client. So these may change rows, and nothing else. */
+static bool only_changes_rows(int action, const char *first, const char *second)
 {
 	switch (action) {
 	case SQLITE_INSERT:
@@ -89,7 +90,11 @@ static int authorize(void *data, int action, const char *first, const char *seco
 	if (client->runs_own_sql) {
 		return SQLITE_OK;
 	}
-	if (client->runs_shared_sql && !is_shareable(action, first, second)) {
+	struct series *series = client->compiling_series;
+	if ((client->runs_shared_sql || series != NULL) && !only_changes_rows(action, first, second)) {
+		return SQLITE_DENY;
+	}
+	if (series != NULL && !series_admits(series, action, first, second)) {
 		return SQLITE_DENY;
 	}
 	client->has_own_settings |= action == SQLITE_PRAGMA && second != NULL && is_among(first, SETTINGS);

@@ -17,6 +17,7 @@ TESTS = {
     "wal_checksum": "tests/unit/dbaccessor/member/replica/test_wal_checksum.py",
     "wire_rows": "tests/unit/dbaccessor/dqlite/protocol/test_compiled_rows.py",
     "shared_commit": "tests/functional/dbaccessor/dqlite/test_sharing_leader.py",
+    "series": "tests/functional/dbaccessor/dqlite/test_series_request.py",
     "sized_text": "tests/functional/dbaccessor/dqlite/test_text_with_nul.py",
     "time_zone": "tests/functional/dbaccessor/dqlite/test_time_zones.py",
     "shared_outcomes": "tests/functional/dbaccessor/client/test_shared_commit.py",

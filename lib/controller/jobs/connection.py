@@ -14,14 +14,15 @@ from dbaccessor.client.transaction_state import TransactionState
 from dbaccessor.dbapi.block import Block
 from dbaccessor.dbapi.connection import LEGACY_TRANSACTION_CONTROL, Connection, exclusive
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.series import NOTHING, Repeated, Series, SeriesResult
 from dbaccessor.sql import tokens
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
 
 # "alone" runs a statement outside any transaction. "begin" opens a transaction and runs its first statement, and
-# "continue" runs a later one. "commit" and "rollback" have no statement.
-Step = Literal["alone", "begin", "continue", "commit", "rollback"]
+# "continue" runs a later one. "repeat" runs a later one for many rows. "commit" and "rollback" have no statement.
+Step = Literal["alone", "begin", "continue", "repeat", "commit", "rollback"]
 
 
 class Channel(Protocol):
@@ -32,6 +33,10 @@ class Channel(Protocol):
 
         If the transaction was lost, for example with the leader, "continue" and "commit" fail.
         """
+        ...
+
+    def repeat(self, series: Repeated) -> SeriesResult:
+        """Run any number of the leading rows in the open transaction. Raises the errors of `dbaccessor.errors`."""
         ...
 
     def close(self) -> None:
@@ -86,6 +91,12 @@ class JobSession:
         if statement.kind is Kind.WRITE:
             self.uncommitted.add(self._mark)
         return result
+
+    def accepts_series(self, step_count: int) -> bool:
+        return self.transaction.is_open and self.transaction.is_sent
+
+    def run_series(self, series: Series) -> SeriesResult:
+        return self._channel.repeat(series) if isinstance(series, Repeated) else NOTHING
 
     def commit(self) -> None:
         self._end("commit")

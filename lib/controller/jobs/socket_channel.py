@@ -10,6 +10,7 @@ from controller.jobs import messages
 from controller.jobs.connection import Step
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.series import Repeated, SeriesResult
 from dbaccessor.sql import time_zone
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.values import Value
@@ -30,7 +31,18 @@ class SocketChannel:
         self._time_zone = b""  # The zone of the present connection.
 
     def ask(self, step: Step, sql: str = "", values: tuple[Value, ...] = ()) -> Result:
-        request = messages.encode_line([step, sql, messages.encode_values(values)])
+        response, returned = self._ask(step, sql, messages.encode_values(values))
+        return Result(last_insert_id=response["id"], rows_affected=response["count"], returned=returned)
+
+    def repeat(self, series: Repeated) -> SeriesResult:
+        response, returned = self._ask("repeat", series.sql, list(map(messages.encode_values, series.rows)))
+        counts, returned_counts, failure = response["steps"]
+        error = None if failure is None else _decode_error(failure)
+        assert error is None or isinstance(error, errors.Refused)
+        return SeriesResult(response["id"], response["count"], returned, tuple(counts), returned_counts, error=error)
+
+    def _ask(self, step: Step, sql: str, values: object) -> tuple[dict[str, Any], Rows]:
+        request = messages.encode_line([step, sql, values])
         if len(request) > messages.MAX_LINE_BYTES:
             raise errors.Refused(f"the statement and its parameters exceed {messages.MAX_LINE_BYTES >> 20} MiB")
         self._follow_time_zone(step)
@@ -47,16 +59,14 @@ class SocketChannel:
             self.close()
             raise
         if "error" in response:
-            error_class = errors.class_named(response["error"])
-            raise error_class(response["reason"], code=response["code"])
-        returned = Rows(columns=tuple(response["columns"]), rows=tuple(rows))
-        return Result(last_insert_id=response["id"], rows_affected=response["count"], returned=returned)
+            raise _decode_error(response)
+        return response, Rows(columns=tuple(response["columns"]), rows=tuple(rows))
 
     def _follow_time_zone(self, step: Step) -> None:
         """Close the connection if the job has changed its time zone since connecting. Raises Refused."""
         if self._connection is None or step in ("commit", "rollback") or self._time_zone == time_zone.current():
             return
-        if step == "continue":
+        if step in ("continue", "repeat"):
             raise errors.Refused("the job has changed its time zone within a transaction: commit or roll back first")
         self.close()
 
@@ -90,3 +100,7 @@ class SocketChannel:
             stream, reader = connection
             stream.close()
             reader.close()
+
+
+def _decode_error(response: dict[str, Any]) -> errors.DbAccessorError:
+    return errors.class_named(response["error"])(response["reason"], code=response["code"])

@@ -12,6 +12,7 @@ from controller.jobs.connection import JobConnection, JobSession, Step
 from dbaccessor import errors
 from dbaccessor.dbapi import exceptions
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.series import NOTHING, Repeated, SeriesResult
 from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.values import Value
@@ -36,6 +37,9 @@ class SqliteChannel:
                 self.close()
             code = getattr(error, "sqlite_errorcode", errors.ERROR)
             raise errors.from_failure(code, str(error), changes=False) from error
+
+    def repeat(self, series: Repeated) -> SeriesResult:
+        return NOTHING  # On a file, one row at a time is fast enough.
 
     def _connect(self) -> sqlite3.Connection:
         self._connection = sqlite3.connect(

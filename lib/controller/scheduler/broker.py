@@ -24,7 +24,9 @@ from controller.scheduler.limits import Limits
 from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.aio.database import Transaction
-from dbaccessor.dqlite.protocol import slow_log
+from dbaccessor.client.aio.transaction import BatchTarget
+from dbaccessor.client.core import batching
+from dbaccessor.dqlite.protocol import series, slow_log
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import statements, time_zone
 from dbaccessor.sql.statements import Kind, Statement
@@ -47,11 +49,14 @@ _CONNECTION_ERRORS: Final = (OSError, ValueError, TypeError, LookupError, Recurs
 
 @dataclass(frozen=True)
 class _JobRequest:
-    """One line from a job. `step` is one of the words of `controller.jobs.connection.Step`."""
+    """One line from a job. `step` is one of the words of `controller.jobs.connection.Step`.
+
+    Only "repeat" has more than one row of values.
+    """
 
     step: str
     sql: str
-    values: tuple[Value, ...]
+    rows: list[tuple[Value, ...]]
 
     async def parse(self) -> Statement:
         """Return the parsed statement. Raises Refused.
@@ -65,10 +70,19 @@ class _JobRequest:
 
     async def run(self, tx: Transaction) -> Result:
         statement = await self.parse()
-        parameters = statement.as_given(self.values)
+        if self.step == "repeat":
+            return await self._repeat(statement, BatchTarget(tx))
+        parameters = statement.as_given(self.rows[0])
         if statement.kind is Kind.READ:
             return Result(last_insert_id=None, rows_affected=0, returned=await tx.query(self.sql, parameters))
         return await tx.execute(self.sql, parameters)
+
+    async def _repeat(self, statement: Statement, target: BatchTarget) -> series.SeriesResult:
+        if not (self.rows and batching.can_batch(statement) and target.accepts_series(len(self.rows))):
+            return series.NOTHING
+        rows = [statement.bind(statement.as_given(row)) for row in self.rows]
+        statement = statement.with_rowid if statement.is_upsert else statement
+        return await target.run_series(series.Repeated(statement, rows))
 
 
 class _RollBack(Exception):
@@ -145,21 +159,29 @@ class _JobStream:
     async def receive(self) -> _JobRequest:
         await asyncio.sleep(0)
         step, sql, values = json.loads(await self._reader.readline())
-        return _JobRequest(step, sql, messages.decode_values(values))
+        rows = values[: batching.MAX_ROWS] if step == "repeat" else [values]
+        return _JobRequest(step, sql, list(map(messages.decode_values, rows)))
 
     async def send_result(self, result: Result) -> None:
         for rows in itertools.batched(result.returned.rows, _ROWS_PER_LINE):
             await self._send([messages.encode_values(row) for row in rows])
-        columns = result.returned.columns
-        await self._send({"id": result.last_insert_id, "count": result.rows_affected, "columns": columns})
+        response: dict[str, object] = {"id": result.last_insert_id, "count": result.rows_affected}
+        response["columns"] = result.returned.columns
+        if isinstance(result, series.SeriesResult):
+            response["steps"] = result.counts, result.returned_counts, result.error and _encode_error(result.error)
+        await self._send(response)
 
     async def send_error(self, error: errors.DbAccessorError) -> None:
-        await self._send({"error": type(error).__name__, "reason": str(error), "code": error.code})
+        await self._send(_encode_error(error))
 
     async def _send(self, message: object) -> None:
         self._writer.write(messages.encode_line(message))
         await self._writer.drain()
         await asyncio.sleep(0)
+
+
+def _encode_error(error: errors.DbAccessorError) -> dict[str, object]:
+    return {"error": type(error).__name__, "reason": str(error), "code": error.code}
 
 
 class _JobConnection:
@@ -266,7 +288,7 @@ class _JobTransaction:
             raise _RollBack
         await tx.confirm()
         request = self._first_request
-        while request.step in ("begin", "continue"):
+        while request.step in ("begin", "continue", "repeat"):
             await self._answer_statement(tx, request)
             tx.replay_if_lost()
             request = await self._receive_in_time()

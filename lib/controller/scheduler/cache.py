@@ -47,8 +47,8 @@ _RUNTIME: Final = (
     "dbaccessor/dbapi/*.py",
     "dbaccessor/frameworks/__init__.py",
     "dbaccessor/frameworks/async_connection.py",
-    "dbaccessor/frameworks/combined_flush.py",
     "dbaccessor/frameworks/dialect.py",
+    "dbaccessor/frameworks/rows_ahead.py",
 )
 # These files make the runtime look like an installed package, in which SQLAlchemy finds our dialect.
 _METADATA: Final = {

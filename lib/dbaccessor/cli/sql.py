@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import itertools
 import json
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import ClassVar
 
@@ -58,6 +59,7 @@ class Shell:
         self._executed_count = 0
         self._is_interactive = False
         self._pending: collections.deque[tuple[int, str]] = collections.deque()  # With their line numbers.
+        self._has_counted_rows = False
 
     def run(self, script: str | None) -> None:
         """Run `script`, or else read from stdin. Only an interactive shell continues after an error or a ROLLBACK."""
@@ -83,17 +85,26 @@ class Shell:
 
     def _run_pending(self) -> None:
         try:
-            self._connection._run_statements([text for _, text in self._pending], self._run_next, self._note_batched)
+            texts = [text for _, text in self._pending]
+            for is_command, group in itertools.groupby(texts, lambda text: text.startswith(".")):
+                if is_command:
+                    for command in group:
+                        self._run_next(command)
+                else:
+                    self._connection._run_statements("\n".join(group), self._run_next, self._note_batched)
         except self.failures as error:
             if self._pending:
                 shell.name_line(error, self._pending[0][0])
             raise
 
-    def _run_next(self, text: str) -> None:
+    def _run_next(self, text: str) -> bool:
+        """Run a statement or a command, and return whether it has changed rows."""
+        self._has_counted_rows = False
         shell.run_one(self, text)
         self._pending.popleft()
+        return self._has_counted_rows
 
-    def _note_batched(self, row_counts: list[int]) -> None:
+    def _note_batched(self, row_counts: Sequence[int]) -> None:
         for count in row_counts:
             self._pending.popleft()
             self._print_count(count)
@@ -116,6 +127,7 @@ class Shell:
         if parsed and (parsed.verb, parsed.kind) == ("ROLLBACK", Kind.CONTROL) and not self._is_interactive:
             raise errors.Refused(_ROLLED_BACK)
         result = _fetch(cursor)
+        self._has_counted_rows = cursor.rowcount >= 0
         if result.columns or cursor.rowcount < 0:
             self.print_result(result, result.lines() if result.columns else [])
         else:

@@ -4,59 +4,51 @@ from __future__ import annotations
 
 import collections
 import time
-from collections.abc import Callable, MappingView, Sequence
-from typing import Final, cast
+from collections.abc import Callable, MappingView
+from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.client.core import batching
 from dbaccessor.client.core.blocking import run_blocking
-from dbaccessor.dbapi.transactions import Session, Transactions, WithSeries
-from dbaccessor.dqlite.protocol.calls import Call
+from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.series import Series, SeriesResult
 from dbaccessor.sql.statements import Statement
-from dbaccessor.sql.values import Value
-from dbaccessor.sql.writes import Write
 
 # Rows from a slow iterator are flushed after this long, because the leader aborts an idle transaction.
 _MAX_WAIT_SECONDS: Final = 0.5
 
 
 class Target:
-    """The `batching.Target` for one connection. `run_write` runs a single write, and returns its row count."""
+    """The `batching.Target` for one connection."""
 
-    def __init__(self, session: Session, transactions: Transactions, run_write: Callable[[Write], int]) -> None:
-        self.has_series = hasattr(session, "run_series")  # `isinstance` is slow with a protocol.
-        self._session = session
+    def __init__(self, transactions: Transactions) -> None:
         self._transactions = transactions
-        self._run_write = run_write
 
-    @property
-    def foreign_keys(self) -> bool:
-        return self._session.foreign_keys
+    def accepts_series(self, step_count: int) -> bool:
+        return self._transactions.accepts_series(step_count)
 
-    def stays_on_replica(self, write_count: int) -> bool:
-        return self.has_series and cast(WithSeries, self._session).stays_on_replica(write_count)
-
-    async def run_alone(self, write: Write) -> int:
-        return self._run_write(write)
-
-    async def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        return self._transactions.run(statement, values)
-
-    async def run_series(self, calls: Sequence[Call]) -> list[Result]:
-        return self._transactions.run_series(calls)
+    async def run_series(self, series: Series) -> SeriesResult:
+        return self._transactions.run_series(series)
 
 
 class Batch:
-    """Collects the writes of one call, in an open transaction. The methods raise what `Transactions` raises.
+    """Collects the rows of one `executemany`, in an open transaction. The methods raise what `Transactions` raises.
 
-    `check_open` raises if the program has closed the connection meanwhile. For `report`, see `batching.Batch`.
+    `check_open` raises if the program has closed the connection meanwhile. For `report`, see `batching.Rows`.
     """
 
     def __init__(
-        self, target: Target, check_open: Callable[[], None], report: Callable[[list[int]], None] | None = None
+        self,
+        transactions: Transactions,
+        statement: Statement,
+        check_open: Callable[[], None],
+        report: Callable[[Result], None],
     ) -> None:
-        self._writes = batching.Batch(target, report)
+        async def run_alone(row: batching.Row) -> Result:
+            return transactions.run(statement, row)
+
+        self._writes = batching.Rows(Target(transactions), statement, run_alone, report)
         self._check_open = check_open
         self._send_by = time.monotonic() + _MAX_WAIT_SECONDS
         self._failure: errors.DbAccessorError | None = None
@@ -65,8 +57,8 @@ class Batch:
     def rows_affected(self) -> int:
         return self._writes.rows_affected
 
-    def add(self, write: Write) -> None:
-        while not self._writes.try_add(write):
+    def add(self, row: batching.Row) -> None:
+        while not self._writes.try_add(row):
             self.flush()
         if time.monotonic() >= self._send_by:
             self.flush()

@@ -37,7 +37,8 @@ class CaseSensitiveLike(rewriting.Rewrite):
     def __init__(self, settings: pragmas.Settings) -> None:
         self._settings = settings
 
-    def applies_to(self, sql: str) -> bool:
+    @property
+    def is_active(self) -> bool:
         return bool(self._settings.values["case_sensitive_like"])
 
     def edits(self, sql: str, found: Sequence[Token]) -> Iterable[Edit]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import functools
 import os
 import threading
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Sequence
 from types import EllipsisType
 from typing import Any, ClassVar, Final, cast
 
@@ -24,7 +24,6 @@ from dbaccessor.dbapi.rules import Rules
 from dbaccessor.dbapi.runner import Runner
 from dbaccessor.dbapi.transactions import Session
 from dbaccessor.dqlite.protocol.results import Result, Rows
-from dbaccessor.sql import tokens
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.support import interruptions
 
@@ -256,21 +255,21 @@ class Connection(Extensions):
         return self._runner.run(sql, parameters, in_script=in_script)
 
     @exclusive
-    def _run_many(self, sql: str, many: Iterable[Parameters]) -> int:
-        return self._runner.run_many(sql, many, self)
+    def _run_many(self, sql: str, many: Iterable[Parameters], report: Callable[[Result], None] | None = None) -> int:
+        return self._runner.run_many(sql, many, self, report)
 
     @exclusive
     def _run_script(self, script: str) -> None:
         self._runner.preparer.limits.check_length(script)
         self._rules.before_script()
-        self._run_statements(tokens.split_script(script), lambda sql: self._run(sql, (), in_script=True))
+        self._run_statements(script, lambda sql: self._run(sql, (), in_script=True)[1])
 
     @exclusive
     def _run_statements(
-        self, script: Iterable[str], run: Callable[[str], object], report: Callable[[list[int]], None] | None = None
+        self, script: str, run: Callable[[str], bool], report: Callable[[Sequence[int]], None] = lambda _: None
     ) -> None:
-        """Run statements through `run`, or in batches. `report` receives the row counts of the batched ones."""
-        self._runner.run_script(script, run, self, report)
+        """Run a script as `Runner.run_script` does."""
+        self._runner.run_script(script, run, report)
 
     @exclusive
     def _query(self, sql: str, *values: str) -> Rows:

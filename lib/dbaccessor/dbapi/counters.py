@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dbapi.rewriting import Edit
-from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.results import Result, Rowid
+from dbaccessor.dqlite.protocol.series import Script, Series, SeriesResult
 from dbaccessor.sql import counters, statements, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Statement
@@ -84,6 +85,25 @@ class Counters:
         elif statement.inserts:  # An upsert also reports 0 if it has only updated.
             nonzero, tables = self.last_rowid
             self.last_rowid = LastRowid(nonzero, tables | {_table_of(statement.sql, statement.verb)})
+        return has_rowid
+
+    def rowid_for_leader(self, query: Query) -> Rowid | None:
+        """Return `last_insert_rowid()`, if it is known. If possible, this leaves a replay free to change it."""
+        if counters.ROWID in self._unknown:
+            return None
+        nonzero, tables_with_zero = self.last_rowid
+        return Rowid(self.last_rowid.read(query)) if tables_with_zero else nonzero._rowid
+
+    def note_series(self, series: Series, result: SeriesResult) -> bool:
+        """Record the steps of a series. Return whether the node reported a new rowid."""
+        has_rowid = False
+        if result.counts:
+            has_rowid = self.note(series.statement, result)
+            self.changes = result.counts[-1]
+        if isinstance(series, Script) and result.rows_affected:  # The node began with our rowid, so even 0 is right.
+            self.last_rowid = LastRowid(result)
+        if result.error is not None:
+            self.note_failure(series.statement)
         return has_rowid
 
     def note_failure(self, statement: Statement) -> None:

@@ -186,6 +186,12 @@ class Cursor:
         # One line, so that an exception cannot leave part of the last result behind.
         self.description, self.rowcount, self._rows = None, -1, iter(())
 
+    def _show(self, result: Result) -> None:
+        """Take on the result of a write that has already run."""
+        self._clear()
+        self._set_result(result)
+        self.rowcount = result.rows_affected
+
     def _set_result(self, result: Result) -> None:
         rows = result.returned
         detect_types = self._connection._detect_types

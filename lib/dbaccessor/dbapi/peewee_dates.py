@@ -49,7 +49,8 @@ class PeeweeDates(rewriting.Substitute):
             self._names.add(name.upper())
         return name.upper() in self._names
 
-    def applies_to(self, sql: str) -> bool:
+    @property
+    def is_active(self) -> bool:
         return bool(self._names)
 
     def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:

@@ -17,7 +17,6 @@ from dbaccessor.dbapi.rules import Rules
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.statements import Kind, Statement
-from dbaccessor.support import interruptions
 
 # The statement to send, and how its text differs from the program's.
 type Prepared = tuple[Statement, Sequence[Edit]]
@@ -69,19 +68,11 @@ class Preparer:
             statement = statements.read(rewriting.apply(sql, edits))
         return self._check(statement, sql), edits
 
-    def read_unchanged(self, sql: str) -> Statement | None:
-        """Return the statement if it is a write that `prepare` would pass on unchanged. Raises Refused."""
-        statement = statements.read(sql)
-        words = _find(self._triggers, sql)
-        if not statement.counts_rows or not words.isdisjoint(dumps.DumpLines.triggers):
-            return None
-        if any(not words.isdisjoint(rewrite.triggers) and rewrite.applies_to(sql) for rewrite in self._rewrites):
-            return None
-        try:
-            return self._check(statement, sql)
-        except exceptions.Error as error:
-            interruptions.reraise_if_from_signal(error)
-            return None
+    def reserved_words(self) -> set[str]:
+        """Return the names of the functions and tables whose writes `prepare` may change, answer or reject."""
+        triggers = [answer.triggers for answer in self._answers]
+        triggers += [rewrite.triggers for rewrite in self._rewrites if rewrite.is_active]
+        return set(map(str.lower, self._functions.names)).union(*triggers)
 
     def _make_answers(self, rules: Rules) -> list[Answer]:
         return [pragma_answers.PragmaAnswers(rules), dumps.DumpLines(rules.transactions)]

@@ -44,7 +44,8 @@ class Regexp(rewriting.Rewrite):
         self._is_false_for_null = function.__module__ in _MAY_BE_FALSE_FOR_NULL and function("", None) is False
         return True
 
-    def applies_to(self, sql: str) -> bool:
+    @property
+    def is_active(self) -> bool:
         return self._is_false_for_null
 
     def edits(self, sql: str, found: Sequence[Token]) -> Iterator[Edit]:

@@ -53,9 +53,14 @@ class Rewrite:
     sees_definitions: ClassVar[bool] = False
     """Whether they also see CREATE and ALTER. An edit there would be stored, and apply to all connections."""
 
+    @property
+    def is_active(self) -> bool:
+        """False if the connection's current settings rule out any edits."""
+        return True
+
     def applies_to(self, sql: str) -> bool:
         """Return False if there are definitely no edits, which avoids scanning the tokens."""
-        return True
+        return self.is_active
 
     def edits(self, sql: str, found: Sequence[Token]) -> Iterable[Edit]:
         """Return the edits for `sql`, whose tokens are `found`. Raises NotSupportedError if none is correct."""

@@ -9,18 +9,22 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from dbaccessor import errors
-from dbaccessor.dbapi import batching, conversion, dumps, rewriting
+from dbaccessor.client.core.batching import can_batch, reserve, run_script
+from dbaccessor.client.core.blocking import run_blocking
+from dbaccessor.dbapi import batching, conversion, rewriting
 from dbaccessor.dbapi.functions import Functions
 from dbaccessor.dbapi.preparation import Preparer
 from dbaccessor.dbapi.rewriting import NOTHING, Edit
 from dbaccessor.dbapi.rules import Many, Rules
 from dbaccessor.dbapi.transactions import LocalQueries
 from dbaccessor.dqlite.protocol.results import Result, Rows
-from dbaccessor.sql import writes
+from dbaccessor.dqlite.protocol.series import Script
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
-from dbaccessor.sql.writes import Write
+
+# Receives the result of one row of an `executemany`, or of a series of rows.
+type Report = Callable[[Result], None]
 
 
 class Caller(Protocol):
@@ -78,7 +82,7 @@ class Runner:
             result = _with_original_names(result, sql, edits)
         return result, statement.counts_rows
 
-    def run_many(self, sql: str, many: Iterable[Parameters], caller: Caller) -> int:
+    def run_many(self, sql: str, many: Iterable[Parameters], caller: Caller, report: Report | None = None) -> int:
         """Run a write for each set of values, and return the number of rows that it has changed."""
         self.preparer.limits.check_length(sql)
         statement, edits = self.preparer.check_and_rewrite(sql)
@@ -87,29 +91,28 @@ class Runner:
         plan = self._rules.plan_many()
         is_traced = self._rules.trace.callback is not None
         with caller.transaction() if plan is Many.TOGETHER else contextlib.nullcontext():
-            if plan is Many.ONE_BY_ONE or edits or is_traced or not writes.can_batch(statement):
-                return sum(caller._run(sql, parameters)[0].rows_affected for parameters in many)
+            discards_rows = statement.returning and report is None  # They could be too large for one response.
+            if plan is Many.ONE_BY_ONE or edits or is_traced or discards_rows or not can_batch(statement):
+                return sum(_run_row(sql, parameters, caller, report) for parameters in many)
             # If an error rolls back all rows, the program has no use for the rest of its iterator.
             reads_ahead = plan is Many.TOGETHER or batching.can_read_ahead(many)
-            return self._run_batches(statement, many, caller, reads_ahead=reads_ahead)
+            return self._run_batches(statement, many, caller, report or (lambda _: None), reads_ahead=reads_ahead)
 
     def _refuse_many(self, statement: Statement) -> Exception:
         return errors.Refused(f"executemany() can only run statements that write, not {statement.verb}")
 
     def _run_batches(
-        self, statement: Statement, many: Iterable[Parameters], caller: Caller, *, reads_ahead: bool
+        self, statement: Statement, many: Iterable[Parameters], caller: Caller, report: Report, *, reads_ahead: bool
     ) -> int:
-        def run_row(write: Write) -> int:
-            return self._transactions.run(statement, write.values).rows_affected
-
-        template = writes.template_of(statement)
-        batch = batching.Batch(batching.Target(self._rules.session, self._transactions, run_row), caller._check_open)
+        statement = statement.with_rowid if statement.is_upsert else statement
+        statement = statement.with_types if self._wants_types else statement
+        batch = batching.Batch(self._transactions, statement, caller._check_open, report)
         outer_batch = self.batch
         try:
             try:
                 self.batch = batch
                 for parameters in many:
-                    batch.add(Write(template, template.sql, self._values_for_row(statement, parameters)))
+                    batch.add(self._values_for_row(statement, parameters))
                     if not reads_ahead:
                         batch.flush()
             finally:
@@ -120,44 +123,30 @@ class Runner:
             raise
         return batch.rows_affected
 
-    def run_script(
-        self,
-        script: Iterable[str],
-        run: Callable[[str], object],
-        caller: Caller,
-        report: Callable[[list[int]], None] | None,
-    ) -> None:
-        """Pass each statement to `run`, except for the writes in a transaction that can be batched instead."""
+    def run_script(self, script: str, run: Callable[[str], bool], report: Callable[[Sequence[int]], None]) -> None:
+        """Pass each statement to `run`, except for the writes that a series can run. See `batching.run_script`."""
 
-        def run_write(write: Write) -> int:
-            run(write.sql)
-            return 0
+        async def run_alone(sql: str) -> bool:
+            return run(sql)
 
-        reader = writes.ScriptReader(self.preparer.read_unchanged)
-        target = batching.Target(self._rules.session, self._transactions, run_write)
-        batch = batching.Batch(target, caller._check_open, report)
-        for sql in script:
-            if target.has_series and (write := self._read_for_batch(reader, sql)):
-                batch.add(write)
-            else:
-                batch.flush()
-                run(sql)
-                reader.forget()
-        batch.flush()
+        run_blocking(run_script(batching.Target(self._transactions), script, self._make_series, run_alone, report))
 
-    def _read_for_batch(self, reader: writes.ScriptReader, sql: str) -> Write | None:
-        is_traced = self._rules.trace.callback is not None
-        if is_traced or not self._transactions.is_open:
+    def _make_series(self, text: str) -> Script | None:
+        if self._rules.trace.callback is not None:
             return None
-        try:
-            return reader.read(dumps.without_unistr(sql))
-        except errors.Refused:
-            return None
+        return self._transactions.make_script(text, reserve(text, self.preparer.reserved_words()))
 
     def _values_for_row(self, statement: Statement, parameters: Parameters) -> tuple[Value, ...]:
         values = self._bind(statement, parameters)
         self._rules.begin_for(statement)
         return values
+
+
+def _run_row(sql: str, parameters: Parameters, caller: Caller, report: Report | None) -> int:
+    result, _ = caller._run(sql, parameters)
+    if report is not None:
+        report(result)
+    return result.rows_affected
 
 
 def _with_original_names(result: Result, sql: str, edits: Sequence[Edit]) -> Result:

@@ -41,6 +41,10 @@ class TemporaryNames:
     def __init__(self) -> None:
         self._expired: Names = frozenset()  # SQLite would still have these.
 
+    @property
+    def has_expired(self) -> bool:
+        return bool(self._expired)
+
     def check(self, statement: Statement, present: Names) -> None:
         """Raise NotSupportedError if the statement might use an object that SQLite would still have."""
         if not self._expired or statement.kind not in (Kind.READ, Kind.WRITE):

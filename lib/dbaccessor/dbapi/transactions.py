@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final, Protocol, cast, runtime_checkable
+from typing import Final, Protocol, runtime_checkable
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
@@ -13,9 +13,8 @@ from dbaccessor.client.transaction_state import Policy, TransactionState, savepo
 from dbaccessor.dbapi import built_ins, case_sensitive_like, pragmas, temporary_names
 from dbaccessor.dbapi.counters import Counters
 from dbaccessor.dbapi.exceptions import NotSupportedError
-from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.dqlite.protocol.series import Joined
+from dbaccessor.dqlite.protocol.series import Script, Series, SeriesResult
 from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
@@ -42,6 +41,8 @@ class Session(Protocol):
     def transaction(self) -> TransactionState: ...
     def begin(self) -> None: ...
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result: ...
+    def accepts_series(self, step_count: int) -> bool: ...
+    def run_series(self, series: Series) -> SeriesResult: ...
     def commit(self) -> None: ...
     def roll_back(self) -> None: ...
     def abandon(self) -> None: ...
@@ -56,13 +57,6 @@ class LocalQueries(Protocol):
 
     def run_on_replica(self, statement: Statement, values: tuple[Value, ...], definitions: Definitions) -> Result: ...
     def close_results(self) -> None: ...
-
-
-class WithSeries(Protocol):
-    """A session that can send many writes at once, as `dbaccessor.client.sync.session.Session` does."""
-
-    def run_series(self, calls: Sequence[Call]) -> list[Result]: ...
-    def stays_on_replica(self, write_count: int) -> bool: ...
 
 
 @dataclass
@@ -249,25 +243,24 @@ class Transactions:
             self._record.has_inserted = True
         return result
 
-    def run_series(self, calls: Sequence[Call]) -> list[Result]:
-        """Run writes after one that `run` has run. Return the results of the leading calls that were run."""
+    def accepts_series(self, step_count: int) -> bool:
+        return self._session.accepts_series(step_count)
+
+    def make_script(self, text: str, reserved: list[str]) -> Script | None:
+        """Return a series for these statements, or None if each has to be checked for temporary names."""
+        if self._temporary_names.has_expired:
+            return None
+        return Script(text, reserved, self.counters.rowid_for_leader(self.query_without_snapshot))
+
+    def run_series(self, series: Series) -> SeriesResult:
+        """Run the leading steps of a series, after a write that `run` has run."""
         try:
-            for call in calls:
-                for statement in call.statements if isinstance(call, Joined) else [call.statement]:
-                    self.check_temporary_names(statement)
-        except NotSupportedError:
-            return []  # The writes before that one must run first.
-        try:
-            results = self.wait_for(cast(WithSeries, self._session).run_series, calls)
+            result = self.wait_for(self._session.run_series, series)
         except errors.DbAccessorError:
-            self.counters.note_failure(calls[0].statement)
+            self.counters.note_failure(series.statement)
             raise
-        for call, result in zip(calls, results, strict=False):
-            for statement, own_result in (
-                call.itemize(result) if isinstance(call, Joined) else [(call.statement, result)]
-            ):
-                self._record.has_inserted |= self.counters.note(statement, own_result)
-        return results
+        self._record.has_inserted |= self.counters.note_series(series, result)
+        return result
 
     def query(self, sql: str, *values: Value) -> Rows:
         return self.run(statements.read(sql), values).returned

@@ -14,18 +14,18 @@ from sqlalchemy import event, exc, pool
 from sqlalchemy.dialects.sqlite.base import SQLiteCompiler, SQLiteDialect, SQLiteExecutionContext
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.engine import URL, Connection, Engine
+from sqlalchemy.engine.interfaces import ExecuteStyle
 
 from dbaccessor import dbapi
 from dbaccessor.dbapi import conversion
 from dbaccessor.dqlite import udf_loader
-from dbaccessor.frameworks import combined_flush
 from dbaccessor.frameworks.async_connection import ThreadedConnection
+from dbaccessor.frameworks.rows_ahead import RowsAhead
 from dbaccessor.sql import column_types, internal_tables
 
 # As with sqlite3, queries before a transaction's first write run outside it. SERIALIZABLE locks at the first query.
 # READ UNCOMMITTED is the same as READ COMMITTED, as it is for a SQLite file without a shared cache.
 _LEVELS: Final = ("READ COMMITTED", "READ UNCOMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
-_PAGE_SIZE: Final = "insertmanyvalues_page_size"
 
 
 def _boolean(text: str) -> bool:
@@ -64,10 +64,6 @@ def _as_integer(number: str) -> str:
 class _Compiler(SQLiteCompiler):
     locks = False
 
-    def __init__(self, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options)
-        self.combines_rows = combined_flush.enable(self)
-
     def for_update_clause(self, select: Any, **kw: Any) -> str:
         self.locks = True
         return ""
@@ -81,17 +77,17 @@ class _Compiler(SQLiteCompiler):
 
 
 class _Context(SQLiteExecutionContext):
+    may_run_ahead = False
+    rows_ahead: RowsAhead | None = None
+
     def pre_exec(self) -> None:
         connection = self.cursor.connection
         is_transactional = connection.in_transaction or not connection.commits_each_write
         if getattr(self.compiled, "locks", False) and is_transactional:
             # SQLite lacks FOR UPDATE, so take the write lock. This sends nothing, so it does not block an event loop.
             connection._lock_at_next_statement()
-        if getattr(self.compiled, "combines_rows", False):
-            # In autocommit mode, the rows before a failing one must stay.
-            max_rows = combined_flush.max_rows(self.parameters) if is_transactional else 1
-            page_size = self.execution_options.get(_PAGE_SIZE, self.dialect.insertmanyvalues_page_size)
-            self.execution_options = self.execution_options.union({_PAGE_SIZE: min(max_rows, page_size)})
+        # In autocommit mode, each row is committed on its own.
+        self.may_run_ahead = is_transactional and self.execute_style is ExecuteStyle.INSERTMANYVALUES
 
     def create_server_side_cursor(self) -> Any:
         return self.create_default_cursor()
@@ -145,6 +141,22 @@ class Dialect(SQLiteDialect):
         connection = dbapi.connect(*cargs, **cparams)
         connection.named_rows = False
         return connection
+
+    def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
+        if isinstance(context, _Context) and context.may_run_ahead:
+            context.may_run_ahead = False
+            # Otherwise SQLAlchemy has put several rows into this statement, or an event listener has changed it.
+            if statement == context.statement and parameters is context.parameters[0]:
+                context.rows_ahead = RowsAhead(statement, context.parameters)
+                self._call(cursor, context.rows_ahead.run, cursor.connection)
+        if isinstance(context, _Context) and context.rows_ahead is not None:
+            context.rows_ahead.deliver(cursor, statement, parameters)
+        else:
+            cursor.execute(statement, parameters)
+
+    def _call(self, cursor: Any, function: Callable[..., None], *arguments: object) -> None:
+        """Call a function that uses the cursor's connection."""
+        function(*arguments)
 
     def do_ping(self, dbapi_connection: Any) -> bool:
         connection = self.get_driver_connection(dbapi_connection)
@@ -220,6 +232,9 @@ class AsyncDialect(Dialect):
         # The event loop fetches the rows that the connection's thread has received.
         cparams["check_same_thread"] = False
         return ThreadedConnection(functools.partial(super().connect, *cargs, **cparams))
+
+    def _call(self, cursor: Any, function: Callable[..., None], *arguments: object) -> None:
+        cursor._call(function, *arguments)
 
     def get_driver_connection(self, connection: Any) -> Any:
         return connection.blocking

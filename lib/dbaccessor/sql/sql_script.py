@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from dbaccessor.sql.tokens import FILLER, PLAIN_STATEMENT, StatementEnd
+from dbaccessor.sql.tokens import FILLER, PLAIN_STATEMENT, SPACES, StatementEnd
 from dbaccessor.support.text.reader import Unreadable
 
 # SQLite treats a byte order mark between tokens as whitespace.
-_TOKEN: Final = re.compile(r"--.*|/\*|[\w$]+|[^\s\ufeff]", re.DOTALL)
+_TOKEN: Final = re.compile(r"--.*|/\*|[\w$]+|[^ \t\r\n\f\v\ufeff]", re.DOTALL)
 _CLOSING: Final = {"/*": "*/", "'": "'", '"': '"', "`": "`", "[": "]"}
 
 
@@ -44,7 +44,7 @@ class Splitter:
 
     @property
     def pending(self) -> str:
-        return "".join(self._parts).strip()
+        return "".join(self._parts).strip(SPACES)
 
     def feed(self, line: str) -> Iterator[str]:
         """Yield each statement that this line completes. A dot-command is a line that begins with a dot."""
@@ -72,7 +72,7 @@ class Splitter:
 
     def _whole_line(self, line: str) -> str | None:
         """Return the line's text if it is a dot-command, or a single plain statement such as a dump's INSERT."""
-        text = line.lstrip("\ufeff").strip()
+        text = line.lstrip("\ufeff").strip(SPACES)
         is_plain = len(text) <= self._max_characters and PLAIN_STATEMENT.fullmatch(text)
         return text if is_plain or text.startswith(".") else None
 

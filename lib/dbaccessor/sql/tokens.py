@@ -11,6 +11,8 @@ from typing import Final, NamedTuple
 from dbaccessor import errors
 
 MAX_SQL_BYTES: Final = 1_000_000  # The lowest SQLITE_MAX_SQL_LENGTH that SQLite has had as its default.
+# SQLite treats any other space, such as a no-break space, as part of a name.
+SPACES: Final = " \t\r\n\f"
 # The part of SQLite's token grammar that matters here. A quote inside quotes is doubled. An unterminated comment ends
 # with the text; an unterminated quote is an error. Every non-ASCII character is part of a name, except that a byte
 # order mark before a token is whitespace. A vertical tab is whitespace only after other whitespace. A word may follow a
@@ -128,16 +130,22 @@ def _name(sql: str, token: Token) -> str:
 
 def split_script(text: str) -> Iterator[str]:
     """Yield the statements without their semicolons. A semicolon in quotes, a comment or a trigger does not end one."""
-    start = 0
+    sql, start = next_statement(text)
+    while sql:
+        yield sql
+        sql, start = next_statement(text, start)
+
+
+def next_statement(text: str, start: int = 0) -> tuple[str, int]:
+    """Return the first statement from `start` on, or "" if there is none, and the position after its semicolon."""
     while start < len(text):
         if match := PLAIN_STATEMENT.match(text, start):
-            yield match[1].rstrip()
-            start = match.end()
-            continue
+            return match[1].rstrip(SPACES), match.end()
         end, is_empty = _find_end(text, start)
         if not is_empty:
-            yield text[start:end].strip()
+            return text[start:end].strip(SPACES), min(end + 1, len(text))
         start = end + 1
+    return "", len(text)
 
 
 def _find_end(text: str, start: int) -> tuple[int, bool]:

@@ -70,6 +70,12 @@ def blocking(run):
         kept = sum(future.exception() is None for future in [pool.submit(all_or_none, n) for n in range(8)])
     assert (kept, db.execute(count).scalar()) == (4, 17)
 
+    other.rollback()
+    assert other.executemany(insert, [(f"row {n}",) for n in range(50)]).rowcount == 50
+    assert raises(dbapi.IntegrityError, other.executemany, insert, [("a",), ("b",), ("c",), ("a",), ("d",)])
+    assert other.execute("SELECT count(*), max(id) = last_insert_rowid() FROM parent").fetchone() == (70, 1)
+    other.rollback()
+
 
 @job(cron="@yearly", schema=SCHEMA)
 async def awaiting(run):

@@ -199,6 +199,9 @@ class FakeNode:
                 if asked.text in (base_connection.DECLARE_READER, base_connection.DECLARE_WRITER):
                     writer.write(rows(1))
                     continue
+                if asked.text == base_connection.PROTOCOL_QUERY:  # This node runs no series.
+                    writer.write(rows(0))
+                    continue
                 if asked.text in (marks.NEWEST, marks.FIND):  # An anchor exists, but is gone by the time it is needed.
                     writer.write(_ANCHOR if asked.text == marks.NEWEST else rows())
                     continue

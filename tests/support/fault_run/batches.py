@@ -19,7 +19,7 @@ SCHEMA = (
     "CREATE INDEX IF NOT EXISTS part_number ON part (batch, number)",
 )
 SUMMARY = "SELECT batch, count(*), sum(number), min(value), max(value) FROM part GROUP BY batch"
-_PARTS = 80  # More than one request can join.
+_PARTS = 80  # Some calls stay on the replica, and others move to the leader.
 _INSERT = "INSERT INTO part VALUES (?, ?, ?)"
 _UPDATE = "UPDATE part SET value = value + ? WHERE batch = ? AND number = ?"
 _DELETE = "DELETE FROM part WHERE batch = ? AND number = ?"

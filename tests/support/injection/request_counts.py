@@ -4,7 +4,7 @@ from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Connection
 
-_STATEMENTS = (wire.RequestType.EXEC_SQL, wire.RequestType.QUERY_SQL)
+_STATEMENTS = (wire.RequestType.EXEC_SQL, wire.RequestType.QUERY_SQL, wire.RequestType.SERIES)
 
 
 def watch(monkeypatch):

@@ -11,7 +11,7 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.calls import Call
-from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.results import Result, Rowid
 from dbaccessor.sql import counters, statements
 from dbaccessor.sql.statements import Statement
 
@@ -26,6 +26,10 @@ class Counters:
         self._inserted: Result | None = None  # The result of the last insert, if its rowid is known.
         self._is_rowid_cleared = False
         self._has_changes = False
+
+    @property
+    def rowid(self) -> Rowid | None:
+        return None if self._inserted is None else self._inserted._rowid
 
     def check(self, statement: Statement) -> None:
         """Raise Refused if the statement reads a counter that this transaction has not set."""

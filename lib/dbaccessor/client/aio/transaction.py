@@ -16,18 +16,16 @@ from dbaccessor.client import retry
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.pool import Pool
 from dbaccessor.client.aio.task_counters import Counters
-from dbaccessor.client.core.batching import Batch
+from dbaccessor.client.core import batching
 from dbaccessor.client.core.replay import ReplayableTransaction
-from dbaccessor.dqlite.protocol import series
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.protocol.results import Result, Rows
+from dbaccessor.dqlite.protocol.series import Script, Series, SeriesResult
 from dbaccessor.network.local_writers import LocalWriter
-from dbaccessor.sql import statements, writes
+from dbaccessor.sql import counters, statements
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind, Statement
-from dbaccessor.sql.values import Value
-from dbaccessor.sql.writes import Write
 
 _ROLLBACK_SECONDS = 1.0
 _TOO_LATE = "nothing was committed: the transaction was rolled back at its deadline"
@@ -145,39 +143,29 @@ class Transaction:
         if statement.returning:
             raise errors.Refused("executemany() cannot return rows: use execute() for a statement with RETURNING")
         # After an error, a program may keep using its iterator, and would miss the rows that a batch had consumed.
-        if self._read_only or not (isinstance(many, list | tuple) and writes.can_batch(statement)):
+        if self._read_only or not (isinstance(many, list | tuple) and batching.can_batch(statement)):
             counts = [(await self._execute(sql, params, wants_own_rowid=False)).rows_affected for params in many]
             return Result(None, sum(counts))
-        template = writes.template_of(statement)
-        batch = Batch(_BatchTarget(self))
+        statement = statement.with_rowid if statement.is_upsert else statement
+
+        async def run_alone(row: batching.Row) -> Result:
+            return await self._execute(sql, statement.as_given(row), wants_own_rowid=False)
+
+        batch = batching.Rows(BatchTarget(self), statement, run_alone)
         for params in many:
             try:
-                write = Write(template, template.sql, statement.bind(params))
+                row = statement.bind(params)
             except Exception:
-                await self._flush(batch)  # The earlier rows are kept, and their error comes first.
+                await batch.flush()  # The earlier rows are kept, and their error comes first.
                 raise
-            while not batch.try_add(write):
-                await self._flush(batch)
-        await self._flush(batch)
+            while not batch.try_add(row):
+                await batch.flush()
+        await batch.flush()
         return Result(None, batch.rows_affected)
 
     async def executescript(self, script: str) -> None:
-        """Run several statements and discard their rows. Nothing runs unless they all pass the client's checks."""
-        batch = Batch(_BatchTarget(self))
-        for item in writes.read_script(script):
-            if isinstance(item, Write) and not self._read_only:
-                while not batch.try_add(item):
-                    await self._flush(batch)
-            else:
-                await self._flush(batch)
-                sql = item.sql if isinstance(item, Write) else item
-                await (self.query if statements.read(sql).kind is Kind.READ else self.execute)(sql)
-        await self._flush(batch)
-
-    async def _flush(self, batch: Batch) -> None:
-        if batch:
-            async with self._lock:
-                await batch.flush()
+        """Run several statements up to the first error, and discard their rows. BEGIN and COMMIT may enclose them."""
+        await _ScriptRun(self).run(script)
 
     async def query(self, sql: str, params: Parameters = ()) -> Rows:
         """Run a query, or a write with RETURNING. It sees what this transaction has written."""
@@ -355,34 +343,65 @@ class Transaction:
         self._work.release(close=not self._foreign_keys)
 
 
-class _BatchTarget:
-    """The `batching.Target` for a transaction whose lock the caller holds."""
-
-    has_series = True
+class BatchTarget:
+    """The `batching.Target` for a transaction."""
 
     def __init__(self, transaction: Transaction) -> None:
-        self.foreign_keys = transaction._foreign_keys
         self._transaction = transaction
 
-    def stays_on_replica(self, write_count: int) -> bool:
-        return False
+    def accepts_series(self, step_count: int) -> bool:
+        return not self._transaction._read_only and self._transaction._work.accepts_series(step_count)
 
-    async def run_alone(self, write: Write) -> int:
-        self._transaction._check_alive()
-        return (await self._transaction._run(series.call_of(write))).rows_affected
-
-    async def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
-        self._transaction._check_alive()
-        return await self._transaction._run(Call(statement, values))
-
-    async def run_series(self, calls: Sequence[Call]) -> list[Result]:
+    async def run_series(self, series: Series) -> SeriesResult:
         transaction = self._transaction
-        transaction._check_alive()
-        async with transaction._statement():
-            results = await transaction._work.run_series(calls)
-        return [
-            transaction._counters.note(call.statement, result) for call, result in zip(calls, results, strict=False)
-        ]
+        async with transaction._lock:
+            transaction._check_alive()
+            async with transaction._statement():
+                result = await transaction._work.run_series(series)
+            if result.ends_transaction:
+                transaction._failure = result.error
+            elif result.counts:
+                transaction._counters.note(series.statement, result)
+        return result
+
+
+class _ScriptRun:
+    """Runs one script in a transaction, without the BEGIN and COMMIT around it."""
+
+    def __init__(self, transaction: Transaction) -> None:
+        self._transaction = transaction
+        self._count = 0
+        # This BEGIN or COMMIT has been skipped. The transaction refuses it unless it turns out to enclose the script.
+        self._begin: str | None = None
+        self._commit: str | None = None
+
+    async def run(self, script: str) -> None:
+        await batching.run_script(BatchTarget(self._transaction), script, self._make_series, self._run, self._note)
+        if self._begin is not None and self._commit is None:
+            await self._transaction.execute(self._begin)
+
+    def _make_series(self, text: str) -> Script:
+        reserved = batching.reserve(text, map(str.lower, counters.UNSET_REASONS))
+        return Script(text, reserved, self._transaction._counters.rowid)
+
+    def _note(self, row_counts: Sequence[int]) -> None:
+        self._count += len(row_counts)
+
+    async def _run(self, sql: str) -> bool:
+        self._count += 1
+        try:
+            statement = statements.check(sql)
+        except errors.Refused as error:
+            raise errors.Refused(f"statement {self._count}: {error}") from error
+        if self._commit is not None:
+            await self._transaction.execute(self._commit)
+        elif statement.verb == "BEGIN" and self._count == 1:
+            self._begin = sql
+        elif statement.verb in ("COMMIT", "END") and self._begin is not None:
+            self._commit = sql
+        else:
+            await (self._transaction.query if statement.kind is Kind.READ else self._transaction.execute)(sql)
+        return statement.counts_rows
 
 
 async def check_references(query: Callable[[str], Awaitable[Rows]]) -> None:

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result, Rowid
+from dbaccessor.dqlite.protocol.series import SeriesResult
 
 MAX_BYTES = 16 << 20
 _ENTRY_BYTES: Final = 300
@@ -30,6 +31,8 @@ class Entry(NamedTuple):
         if digest(replayed) != self.digest:
             return False
         if self.rowid is None or not isinstance(replayed, Result):
+            return True
+        if isinstance(replayed, SeriesResult) and replayed.last_insert_id is None:
             return True
         if not self.rowid.is_read:
             self.rowid.value = replayed.last_insert_id
@@ -60,8 +63,11 @@ class Journal:
 
 def digest(outcome: Outcome) -> bytes:
     """Return a digest of everything in an outcome except the rowid. Unlike `==`, it distinguishes 1 from 1.0."""
-    if isinstance(outcome, Result):
-        content: Any = outcome.rows_affected, outcome.returned.columns, outcome.returned.rows
+    if isinstance(outcome, SeriesResult):
+        error = outcome.error and (outcome.error.code, str(outcome.error), outcome.ends_transaction)
+        content: Any = outcome.counts, outcome.returned_counts, outcome.returned.rows, error
+    elif isinstance(outcome, Result):
+        content = outcome.rows_affected, outcome.returned.columns, outcome.returned.rows
     else:
         content = outcome.code, str(outcome)
     return hashlib.sha256(marshal.dumps(content, _MARSHAL_VERSION)).digest()

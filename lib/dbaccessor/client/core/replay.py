@@ -19,6 +19,7 @@ from dbaccessor.dqlite.protocol import group, series, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.series import Series, SeriesResult
 from dbaccessor.sql.marks import Anchor, Mark
 from dbaccessor.sql.statements import Kind
 
@@ -63,9 +64,9 @@ class ReplayableTransaction[C: BaseConnection]:
     def has_lost_commit(self) -> bool:
         return self._lost_commits > 0
 
-    def stays_on_replica(self, write_count: int) -> bool:
-        """Return whether the transaction runs on the replica, and should remain there for a batch of this size."""
-        return False
+    def accepts_series(self, step_count: int) -> bool:
+        """Return whether about this many writes should now run as a series, rather than one by one."""
+        return self.connection is not None and self.connection.protocol > 0
 
     async def begin(self, deadline: float) -> C:
         """Make one attempt to begin the transaction on the leader."""
@@ -86,16 +87,13 @@ class ReplayableTransaction[C: BaseConnection]:
         self._journal.add(call, outcome)
         return outcome
 
-    async def run_series(self, calls: Sequence[Call]) -> list[Result]:
-        """Call `series.run`, after the transaction's first write. Any exception ends the transaction.
-
-        A subclass may run only the first calls, and then returns fewer results.
-        """
-        self._record_statement_kind(calls[-1])
-        results = await self.run_with_replay(self._run_series, calls)
-        for call, result in zip(calls, results, strict=False):
-            self._journal.add(call, result)
-        return results
+    async def run_series(self, writes: Series) -> SeriesResult:
+        """Run the leading steps, after the transaction's first write. Any exception ends the transaction."""
+        self._wrote = True
+        result = await self.run_with_replay(self._run_series, writes)
+        if result.step_count:
+            self._journal.add(writes.leading(result), result)
+        return result
 
     async def run_group(self, calls: Sequence[Call], deadline: float) -> list[Outcome]:
         """Call `group.run`, in a transaction without `replays`. The outcomes are confirmed only by the commit."""
@@ -272,8 +270,10 @@ class ReplayableTransaction[C: BaseConnection]:
                 return error
             raise
 
-    async def _run_series(self, connection: C, calls: Sequence[Call]) -> list[Result]:
-        return await series.run(connection, calls, self._leader_check.seconds_left(self._route.statement_deadline()))
+    async def _run_series(self, connection: C, writes: Series) -> SeriesResult:
+        if not connection.protocol:  # The transaction has been replayed on an older leader.
+            return series.NOTHING
+        return await series.run(connection, writes, self._leader_check.seconds_left(self._route.statement_deadline()))
 
     async def _is_still_open(self, connection: C) -> bool:
         seconds = self._leader_check.seconds_left(self._route.wait_deadline())
@@ -353,14 +353,20 @@ class ReplayableTransaction[C: BaseConnection]:
             raise
 
     async def _run_again(self, connection: C, call: Call) -> Outcome:
-        if not isinstance(call, series.Joined):
+        if not isinstance(call, Series):
             return await self._run(connection, call)
-        calls = list(map(series.call_of, call.writes)) if self.stays_on_replica(len(call.writes)) else [call]
-        results = await self._run_series(connection, calls)
-        if len(results) < len(calls):
-            return errors.Refused("one of its writes now fails")
-        changed = [result for result in results if result.rows_affected]
-        return Result(changed[-1].last_insert_id if changed else None, sum(result.rows_affected for result in changed))
+        results: list[SeriesResult] = []
+        rest: Series | None = call
+        while rest is not None:
+            result = series.NOTHING
+            if self.accepts_series(0):
+                result = await self._run_series(connection, rest)
+            if not result.step_count:
+                first_call, length = rest.first_call()
+                result = series.of_one(await self._run(connection, first_call), length)
+            results.append(result)
+            rest = None if result.error else rest.after(result)
+        return series.join(results)
 
     def _prepare_replay(self, connection: C) -> None:
         """A hook for subclasses, called once a replay has acquired the write lock."""

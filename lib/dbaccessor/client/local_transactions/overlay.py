@@ -88,11 +88,9 @@ class _TransactionGuard(Guard):
 
     def _allows(self, action: int, first: str | None, second: str | None) -> bool:
         is_control = action in (sqlite3.SQLITE_TRANSACTION, sqlite3.SQLITE_SAVEPOINT)
-        # `executemany` asks for the foreign keys, which depend only on the schema.
-        lists_keys = first in ("foreign_key_list", "pragma_foreign_key_list")
         # The triggers of a watch call this function, and the leader has the same build.
         checks_build = second == "sqlite_compileoption_used"
-        if not (is_control or lists_keys or checks_build) and not super()._allows(action, first, second):
+        if not (is_control or checks_build) and not super()._allows(action, first, second):
             raise sqlite3.NotSupportedError("a statement depends on connection state or on the database file")
         return True
 

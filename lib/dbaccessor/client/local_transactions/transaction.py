@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import sqlite3
 import time
-from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from dbaccessor import errors
@@ -23,9 +22,10 @@ from dbaccessor.client.local_transactions.leader_requests import Grant, UnsentWr
 from dbaccessor.client.local_transactions.overlays import NotYet, Overlays, PooledOverlay, log
 from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.sync.route import SessionRoute
-from dbaccessor.dqlite.protocol import series, wire
+from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.series import Series, SeriesResult
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 from dbaccessor.support import interruptions
@@ -35,6 +35,8 @@ _LOST: Final = "it lost its original connection to the leader"
 # Each write has run on the replica in a tenth of this time. The leader may be slower, and compiles each one again.
 _MAX_WRITE_SECONDS: Final = 10 * overlay.MAX_CPU_SECONDS
 _MAX_UNSENT_SECONDS: Final = leader_requests.MAX_WRITES * overlay.MAX_CPU_SECONDS
+# From this many writes on, running them twice costs more than the round trips that the replica could still save.
+_MIN_WRITES_TO_MOVE: Final = 100
 
 
 class QueryWithDefinitions(Call):
@@ -81,10 +83,10 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
     def is_on_replica(self) -> bool:
         return self._overlay is not None
 
-    def stays_on_replica(self, write_count: int) -> bool:
-        # Running a large batch twice costs more than the round trips that the replica could still save. But only the
-        # replica has the program's own functions.
-        return self.is_on_replica and (self._is_patient or write_count < leader_requests.MAX_WRITES)
+    def accepts_series(self, step_count: int) -> bool:
+        # Only the replica has the program's own functions.
+        stays_on_replica = self.is_on_replica and (self._is_patient or step_count < _MIN_WRITES_TO_MOVE)
+        return not stays_on_replica and super().accepts_series(step_count)
 
     async def begin(self, deadline: float) -> SyncConnection:
         self._find_replica()
@@ -215,9 +217,7 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         if (pooled := self._overlay) is None:
             return None
         statement = call.statement
-        obstacle = (
-            "it has a large batch of writes" if isinstance(call, series.Joined) else overlay.obstacle_in(statement)
-        )
+        obstacle = overlay.obstacle_in(statement)
         if obstacle is None and statement.kind is not Kind.READ:
             obstacle = self._unsent.obstacle(call)
         if obstacle is None and not connection.usable:
@@ -296,19 +296,11 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
         await self._send_writes(connection)
         return await super()._run(connection, call)
 
-    async def _run_series(self, connection: SyncConnection, calls: Sequence[Call]) -> list[Result]:
-        """Run the calls, stopping before one that fails. The caller then runs that one separately to get its error."""
-        await self._check_leader(connection)
-        results: list[Result] = []
-        for call in calls:
-            await self._make_room_for(connection, call)
-            if (outcome := self._run_on_replica(connection, call)) is None:
-                await self._send_writes(connection)
-                return results + await super()._run_series(connection, calls[len(results) :])
-            if isinstance(outcome, errors.Refused):
-                break
-            results.append(outcome)
-        return results
+    async def _run_series(self, connection: SyncConnection, writes: Series) -> SeriesResult:
+        if self.is_on_replica:
+            self._leave_replica("it has a large batch of writes")
+        await self._send_writes(connection)
+        return await super()._run_series(connection, writes)
 
     async def _make_room_for(self, connection: SyncConnection, call: Call) -> None:
         """Send the leader the earlier writes, unless this call fits into the same request."""

@@ -127,10 +127,6 @@ class SyncConnection(BaseConnection):
     def is_statement_too_slow(self) -> bool:
         return self.led_at > self.asked_at
 
-    def note_progress(self, deadline_seconds: float) -> None:
-        super().note_progress(deadline_seconds)
-        self._deadline = time.monotonic() + deadline_seconds
-
     def send(self, data: bytes) -> None:
         remaining = memoryview(self._unsent + data)
         self._unsent = b""

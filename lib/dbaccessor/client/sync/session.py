@@ -9,7 +9,7 @@ then.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from typing import Any
 
 from dbaccessor import errors
@@ -27,6 +27,7 @@ from dbaccessor.client.transaction_state import Policy, savepoints_after
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
+from dbaccessor.dqlite.protocol.series import NOTHING, Series, SeriesResult
 from dbaccessor.dqlite.protocol.wire import Value
 from dbaccessor.sql.statements import Kind, Statement
 
@@ -70,12 +71,13 @@ class Session:
             raise outcome
         return outcome
 
-    def run_series(self, calls: Sequence[Call]) -> list[Result]:
-        """Run writes after the transaction's first one. Return the results of the leading calls that were run."""
-        return self._guarded(self._run_series, calls)
+    def accepts_series(self, step_count: int) -> bool:
+        replayable = self.transaction.replayable
+        return replayable is not None and replayable.accepts_series(step_count)
 
-    def stays_on_replica(self, write_count: int) -> bool:
-        return self.transaction.replayable is not None and self.transaction.replayable.stays_on_replica(write_count)
+    def run_series(self, series: Series) -> SeriesResult:
+        """Run the leading steps of a series, after the transaction's first write."""
+        return self._guarded(self._run_series, series)
 
     def commit(self) -> None:
         """Commit the transaction, if there is one. Of our errors, only Indefinite leaves the outcome unknown."""
@@ -222,11 +224,22 @@ class Session:
         transaction.failure = None
         return outcome
 
-    def _run_series(self, calls: Sequence[Call]) -> list[Result]:
+    def _run_series(self, series: Series) -> SeriesResult:
         transaction = self.transaction
         if transaction.replayable is None:  # It has ended, or has failed.
-            return []
-        return self._continue_with(transaction.replayable.run_series, calls)
+            return NOTHING
+        transaction.check_alive()
+        try:
+            transaction.failure = _INTERRUPTED
+            result = run_blocking(transaction.replayable.run_series(series))
+        except errors.DbAccessorError as error:
+            self._note_failure(transaction, error)
+            raise
+        if result.error is not None and result.ends_transaction:
+            self._note_failure(transaction, result.error)
+        else:
+            transaction.failure = None
+        return result
 
     def _continue_with[*Arguments, T](
         self, step: Callable[[*Arguments], Coroutine[Any, Any, T]], *arguments: *Arguments

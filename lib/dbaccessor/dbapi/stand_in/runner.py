@@ -61,11 +61,13 @@ class Runner(runner.Runner):
         result, counts_rows = self._rules.run_call(sql, run, None if in_script else self.preparer.prepare)
         if result.returned.columns and catalog.shows_types(sql):
             result = catalog.with_declared_types(result)
-        return result, counts_rows and CHANGES_ROWS.match(sql) is not None
+        return result, counts_rows and (in_script or CHANGES_ROWS.match(sql) is not None)
 
-    def run_many(self, sql: str, many: Iterable[Parameters], caller: runner.Caller) -> int:
+    def run_many(
+        self, sql: str, many: Iterable[Parameters], caller: runner.Caller, report: runner.Report | None = None
+    ) -> int:
         self.preparer.limits.check_length(sql)
-        run = functools.partial(super().run_many, sql, many, caller)
+        run = functools.partial(super().run_many, sql, many, caller, report)
         count = self._rules.run_call(sql, run, self.preparer.prepare)
         return count if CHANGES_ROWS.match(sql) else -1
 

@@ -12,7 +12,7 @@ import math
 from collections.abc import Callable
 
 from dbaccessor import errors
-from dbaccessor.dqlite.protocol import pipeline, wire
+from dbaccessor.dqlite.protocol import pipeline, series, wire
 from dbaccessor.dqlite.protocol.calls import LEADER, MEMBERS, STILL_LEADS, Call, Query, encode, encode_query
 from dbaccessor.dqlite.protocol.results import Result, Rows, Sink
 from dbaccessor.dqlite.protocol.upserts import PreviousRowid
@@ -23,13 +23,14 @@ from dbaccessor.sql.marks import Anchor
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind
 
-# The protocol does not report whether a transaction is open. If one is, BEGIN fails with the message below.
+# A leader of 0.11.0 does not report whether a transaction is open. If one is, BEGIN fails with the message below.
 PROBE_TRANSACTION = wire.Request(RequestType.EXEC_SQL, (0, "BEGIN"))
 IN_TRANSACTION = "within a transaction"
 _ROLLBACK = Call(statements.read("ROLLBACK"), ()).request
 # These select the connection's thread pool on the node, and take the time zone. See engine/src/client_sql.c.
 DECLARE_READER = f"SELECT {statements.TOKEN_FUNCTION}(?)"
 DECLARE_WRITER = f"SELECT {statements.WRITER_TOKEN_FUNCTION}(?), {counters.FUNCTION}(0)"
+PROTOCOL_QUERY = "SELECT ha_controller_protocol()"
 
 
 class BaseConnection(WireConnection):
@@ -39,6 +40,7 @@ class BaseConnection(WireConnection):
         super().__init__()
         self.name = name
         self.caller_identity = caller_identity
+        self.protocol = 0  # From 1 on, the node runs a series. A node of 0.11.0 does not.
         self.unshared: set[int] = set()  # Hashes of statements whose RETURNING rows did not fit in a mark.
         self.foreign_keys = True
         self.has_settings = False  # Whether a caller's pragma may have outlasted its transaction.
@@ -68,7 +70,14 @@ class BaseConnection(WireConnection):
 
     async def _declare(self, sql: str, deadline_seconds: float | None) -> None:
         zone = time_zone.current()
-        await self.ask_rows(encode_query(sql, (zone,)), deadline_seconds)
+        async with self.conversation(deadline_seconds, changes=False):
+            self.send(encode_query(sql, (zone,)) + encode_query(PROTOCOL_QUERY, ()))
+            await self.read_rows()
+            try:
+                self.protocol = (await self.read_rows()).scalar()
+            except errors.Refused as error:
+                if error.code != errors.ERROR:  # That is "no such function".
+                    raise
         self._time_zone = zone
 
     async def leader(self, *, deadline_seconds: float | None = None) -> tuple[int, str] | None:
@@ -178,7 +187,9 @@ class BaseConnection(WireConnection):
                 raise errors.Indefinite(f"the result of a commit did not arrive: {error}", code=error.code) from error
 
     async def is_in_transaction(self, *, deadline_seconds: float | None = None) -> bool:
-        """Return whether the transaction is still open after an error. If it is not, this begins an empty one."""
+        """Return whether the transaction is still open after an error. If it is not, this may begin an empty one."""
+        if self.protocol:
+            return (await self.ask(series.EMPTY, wire.Steps, deadline_seconds)).is_in_transaction
         try:
             await self.ask(PROBE_TRANSACTION, wire.Result, deadline_seconds)
         except errors.Refused as error:

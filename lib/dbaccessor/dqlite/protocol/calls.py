@@ -18,15 +18,12 @@ _COUNTS = wire.encode(STILL_LEADS)
 
 
 class Call:
-    """A statement with its parameters, encoded once so that it can be sent repeatedly. Raises Refused.
+    """A statement with its parameters, encoded once so that it can be sent repeatedly. Raises Refused."""
 
-    `sql` replaces the statement's text with one that only has other literals or more rows.
-    """
-
-    def __init__(self, statement: Statement, values: tuple[Value, ...], sql: str | None = None) -> None:
+    def __init__(self, statement: Statement, values: tuple[Value, ...]) -> None:
         self.statement = statement
         self.params = values
-        self.sql = sql or statement.sql
+        self.sql = statement.sql
         if statement.kind is Kind.READ:
             self.request = encode_query(self.sql, values)
         elif statement.returning:

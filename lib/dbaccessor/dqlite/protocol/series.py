@@ -1,153 +1,194 @@
-"""Runs many writes in two round trips, within an open transaction. No I/O.
+"""Runs many writes with one request: a statement with many rows of parameters, or a script. No I/O.
 
-The node runs each request even if an earlier one has failed. The series therefore runs in a savepoint, which is rolled
-back after a failure. The caller then looks for the write that fails (`dbaccessor.client.core.batching`).
+The engine runs one *step*, a row or a statement, at a time (engine/src/series.c). It stops at the first error, after
+50 ms, and before a step that it leaves to an ordinary request. The transaction must already have the write lock.
+
+The request has the body of EXEC_SQL. Its values are the number of rows (0 for a script), the caller's last rowid, and
+then the rows' parameters or the script's `reserved` patterns. `wire.Steps` is the response.
 """
 
 from __future__ import annotations
 
+import dataclasses
+import functools
 import itertools
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.calls import Call, encode, encode_query
-from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import counters
+from dbaccessor.dqlite.protocol.calls import Call, encode
+from dbaccessor.dqlite.protocol.results import NO_ROWS, Result, Rowid, Rows, TypedResult
+from dbaccessor.dqlite.protocol.wire import Value
+from dbaccessor.dqlite.protocol.wire_connection import WireConnection
+from dbaccessor.sql import statements, tokens
 from dbaccessor.sql.statements import Statement
-from dbaccessor.sql.writes import Write
 
-if TYPE_CHECKING:  # A job imports this module through the DB-API, and has no connection to a node.
-    from dbaccessor.dqlite.protocol.base_connection import BaseConnection
-
-# The responses to this many requests fit in the socket buffers, so neither side blocks waiting for the other to read.
-MAX_REQUESTS: Final = 250
-JOINED_REQUESTS: Final = 4
-# What each joined write after the first adds to their shared timeout, at most.
-JOINED_WRITE_SECONDS: Final = 1.0
-# This much fits in the socket buffers. Sending more would wait for many writes, all within the timeout of one.
-_MAX_JOINED_BYTES: Final = 128 << 10
-
-_ROW: Final = "ha_controller_row"
-# A failure may end the transaction, and a later write would then autocommit. But the node stops a request at its first
-# error, and this RELEASE fails without the transaction. Nothing follows the write, because the node reports the counts
-# at the end of a request, and a full-text index changes them at each savepoint.
-_GUARD: Final = f"RELEASE {_ROW}; SAVEPOINT {_ROW}"
-_BEGIN: Final = f"SAVEPOINT ha_controller_series; SAVEPOINT {_ROW}"
-_KEEP: Final = "RELEASE ha_controller_series"
-_TAKE_BACK: Final = f"ROLLBACK TO ha_controller_series; {_KEEP}"
-# A rollback leaves `last_insert_rowid()` at a row that no longer exists.
-_READ_ROWID: Final = encode_query(counters.READ_ROWID, ())
-_RESTORE_ROWID: Final = f"SELECT 1 WHERE {counters.FUNCTION}(?)"
-_READ_TOTAL: Final = encode_query("SELECT total_changes()", ())
+# The engine starts no step after this long, so the last step has at least the rest of the request's timeout.
+SLICE_SECONDS: Final = 0.05
+# A series without steps, whose response only reports the state of the transaction.
+EMPTY: Final = wire.Request(wire.RequestType.SERIES, (0, ""), (0, 0))
+# This stands for a script's statements, which the client has not read. Any of them may insert rows.
+_ANY_WRITE: Final = statements.read("INSERT INTO any_table SELECT 1")
 
 
-class Joined(Call):
-    """Similar writes in a single request, which costs the node a tenth of separate requests.
+@dataclass(frozen=True)
+class SeriesResult(Result):
+    """What the leading steps of a series have done. `last_insert_id` is None if they may have left it unchanged.
 
-    The node only reports the last one's row count, so the sum is taken from `total_changes()`. That is correct only if
-    the writes change no rows indirectly. Only `run` can send this call.
+    - `counts` and `returned_counts`: how many rows each successful step has changed and returned
+    - `error`: the error of the step after those. Only if it `ends_transaction` are the earlier steps undone.
+    - `length`: how many characters of a script have run, including the statement that has failed
+    - `total_changes`: the growth of SQLite's `total_changes()`, which includes triggers and foreign key actions
     """
 
-    def __init__(self, writes: Sequence[Write]) -> None:
-        self.writes = writes
-        self.statement = writes[0].template.statement
-        self.statements = [template.statement for template in {write.template for write in writes}]
-        self.sql = ";".join([write.sql for write in writes])
-        self.params = all_values(writes)
-        # The first guard makes any full-text index write its pending rows before the total is read.
-        guarded = _request(f"{_GUARD}; {self.sql}", self.params)
-        self.request = b"".join((_request(_GUARD), _READ_TOTAL, guarded, _READ_TOTAL))
+    counts: tuple[int, ...] = ()
+    returned_counts: tuple[int, ...] = ()
+    declared_types: tuple[str, ...] = ()
+    error: errors.Refused | None = None
+    ends_transaction: bool = False
+    length: int = 0
+    total_changes: int = 0
 
-    def itemize(self, result: Result) -> list[tuple[Statement, Result]]:
-        """Return results that leave the connection's counters as the writes' own results would."""
-        if result._rowid.value == 0 and self.writes[0].template.form.inserts_one_row:
-            return [
-                (write.template.statement, Result(0, 1)) for write in self.writes
-            ]  # Its meaning depends on the table.
-        return [(self.statement, result)]
+    @property
+    def step_count(self) -> int:
+        return len(self.counts) + (self.error is not None)
 
-
-def call_of(write: Write) -> Call:
-    return Call(write.template.statement, write.values, write.sql)
+    def steps(self) -> Iterator[TypedResult]:
+        """Yield the result of each successful step, without its rowid."""
+        rows = iter(self.returned.rows)
+        for count, returned_count in zip(self.counts, self.returned_counts, strict=True):
+            returned = Rows(self.returned.columns, tuple(itertools.islice(rows, returned_count)))
+            yield TypedResult(None, count, returned, self.declared_types)
 
 
-def all_values(writes: Sequence[Write]) -> tuple[wire.Value, ...]:
-    return tuple(itertools.chain.from_iterable([write.values for write in writes]))
+NOTHING: Final = SeriesResult(None, 0)
 
 
-def take_fitting(calls: Iterable[Call]) -> list[Call]:
-    """Return the leading calls that one series can send, which include the first."""
-    fitting = []
-    joined_bytes = 0
-    for call in calls:
-        fitting.append(call)
-        joined_bytes += len(call.request) if isinstance(call, Joined) else 0
-        if joined_bytes > _MAX_JOINED_BYTES:
-            break
-    return fitting
+class Series(Call):
+    """Writes that run in turn. Only `run` can send this call."""
+
+    def leading(self, result: SeriesResult) -> Series:
+        """Return the steps that have run with this result."""
+        raise NotImplementedError
+
+    def after(self, result: SeriesResult) -> Series | None:
+        """Return the steps that remain after this result, if there are any."""
+        raise NotImplementedError
+
+    def first_call(self) -> tuple[Call, int]:
+        """Return the first step as an ordinary call, and its `SeriesResult.length`. Raises Refused."""
+        raise NotImplementedError
+
+    def encode(self) -> bytes:
+        return self.request
 
 
-async def run(connection: BaseConnection, calls: Sequence[Call], seconds: float) -> list[Result]:
-    """Return the result of each call, or no results if one has failed and nothing was changed.
+class Repeated(Series):
+    """A statement that `counts_rows`, with a row of values for each step."""
 
-    Each call may take `seconds`, and a joined one a little longer. After any exception, the transaction must be rolled
-    back.
+    def __init__(self, statement: Statement, rows: Sequence[tuple[Value, ...]]) -> None:
+        self.statement = statement
+        self.sql = statement.sql
+        self.rows = rows
+
+    @functools.cached_property
+    def request(self) -> bytes:  # type: ignore[override]
+        values = (len(self.rows), 0, *itertools.chain.from_iterable(self.rows))
+        return encode(wire.Request(wire.RequestType.SERIES, (0, self.sql), values))
+
+    def leading(self, result: SeriesResult) -> Series:
+        is_whole = result.step_count == len(self.rows)
+        return self if is_whole else Repeated(self.statement, self.rows[: result.step_count])
+
+    def after(self, result: SeriesResult) -> Series | None:
+        rows = self.rows[result.step_count :]
+        return Repeated(self.statement, rows) if rows else None
+
+    def first_call(self) -> tuple[Call, int]:
+        return Call(self.statement.with_rowid, self.rows[0]), 0
+
+
+class Script(Series):
+    """The beginning of a script, which may end anywhere. SQLite splits it, and runs its leading writes.
+
+    `reserved` has LIKE patterns for tables and `functions()`. The engine stops before a statement that uses one.
+    `rowid` is the caller's `last_insert_rowid()`, which the leader forgets at the end of each transaction.
     """
-    requests = b"".join(
-        call.request if isinstance(call, Joined) else wire.with_sql_prefix(call.request, f"{_GUARD};") for call in calls
+
+    def __init__(self, text: str, reserved: Sequence[str], rowid: Rowid | None) -> None:
+        self.statement = _ANY_WRITE
+        self.sql = text
+        self._reserved = reserved
+        self._rowid = rowid
+
+    @functools.cached_property
+    def request(self) -> bytes:  # type: ignore[override]
+        return self.encode()
+
+    def encode(self) -> bytes:
+        """Encode the request anew, because a replay may have changed the rowid."""
+        values = (0, 0 if self._rowid is None else self._rowid.value, *self._reserved)
+        # The engine does not run a statement that reaches the end of the text, because that may have been cut short.
+        return encode(wire.Request(wire.RequestType.SERIES, (0, f"{self.sql} "), values))
+
+    def leading(self, result: SeriesResult) -> Series:
+        return Script(self.sql[: result.length], (), self._rowid)
+
+    def after(self, result: SeriesResult) -> Series | None:
+        text = self.sql[result.length :]
+        return Script(text, self._reserved, self._rowid) if text else None
+
+    def first_call(self) -> tuple[Call, int]:
+        sql, end = tokens.next_statement(self.sql)
+        return Call(statements.read(sql).with_rowid, ()), end
+
+
+async def run(connection: WireConnection, series: Series, seconds: float) -> SeriesResult:
+    """Run the leading steps, each of which may take `seconds`. After an exception, roll the transaction back."""
+    request = series.encode()
+    async with connection.conversation(seconds + SLICE_SECONDS, changes=False, is_statement=True):
+        connection.send(request)
+        steps = connection.expect(await connection.receive(), wire.Steps, changes=False)
+        error = None
+        if steps.failure is not None:
+            failure = connection.error_for(steps.failure, changes=False)
+            if not (isinstance(failure, errors.Refused) and connection.usable):
+                raise failure
+            error = failure
+    return SeriesResult(
+        steps.last_rowid if any(steps.counts) else None,
+        sum(steps.counts),
+        Rows(steps.returned.columns, steps.returned.rows) if steps.returned.columns else NO_ROWS,
+        steps.counts,
+        steps.returned_counts,
+        steps.declared_types,
+        error,
+        error is not None and not steps.is_in_transaction,
+        len(series.sql.encode()[: steps.script_bytes].decode(errors="replace")),
+        steps.total_changes,
     )
-    failures: list[wire.Failure] = []
-    async with connection.conversation(seconds, changes=False, is_statement=True):
-        try:
-            connection.send(_request(_BEGIN) + _READ_ROWID + requests)
-            connection.expect(await connection.receive(), wire.Result, changes=False)
-            rowid = (await connection.read_rows()).scalar()
-            results = await _read_results(connection, calls, seconds, failures)
-            connection.send(_request(f"{_TAKE_BACK}; {_RESTORE_ROWID}", (rowid,)) if failures else _request(_KEEP))
-            final_response = await connection.receive()
-        except BaseException as error:
-            connection.close()  # Responses may still be pending.
-            if failures and connection.has_timed_out and isinstance(error, connection.failures):
-                # One at a time, the write that has timed out would never have run.
-                raise errors.from_failure(failures[0].code, failures[0].message, changes=False) from error
-            raise
-        if isinstance(final_response, wire.Failure):  # A write has ended the transaction.
-            connection.expect(failures[-1] if failures else final_response, wire.Result, changes=False)
-    return [] if failures else results
 
 
-async def _read_results(
-    connection: BaseConnection, calls: Sequence[Call], seconds: float, failures: list[wire.Failure]
-) -> list[Result]:
-    """Return the results of the calls that succeed. Append each failure to `failures`, except for the guard's."""
-    results = []
-    for call in calls:
-        response = await (_read_joined(connection, call, seconds) if isinstance(call, Joined) else connection.receive())
-        connection.note_progress(seconds)
-        if not isinstance(response, wire.Failure) or errors.spoils_connection(response.code):
-            results.append(Result.of(call.statement, connection.expect(response, wire.Result, changes=False)))
-        elif not failures or _ROW not in response.message:
-            failures.append(response)
-    return results
+def of_one(outcome: Result | errors.Refused, length: int) -> SeriesResult:
+    """Convert the outcome of `Series.first_call`."""
+    if isinstance(outcome, errors.Refused):
+        return SeriesResult(None, 0, error=outcome, length=length)
+    count = outcome.rows_affected
+    returned_counts = (len(outcome.returned.rows),)
+    return SeriesResult(outcome._rowid.value or None, count, outcome.returned, (count,), returned_counts, length=length)
 
 
-async def _read_joined(connection: BaseConnection, call: Joined, seconds: float) -> wire.Response:
-    """Return the first failure among the call's responses, or else one response for all its writes."""
-    connection.note_progress(seconds + (len(call.writes) - 1) * min(seconds, JOINED_WRITE_SECONDS))
-    connection.awaits_joined_writes = True  # An exception closes the connection, so it need not reset this.
-    guard_response = await connection.receive()
-    total_before = (await connection.read_rows()).scalar()
-    response = await connection.receive()
-    total_after = (await connection.read_rows()).scalar()
-    connection.awaits_joined_writes = False
-    if not isinstance(guard_response, wire.Result):
-        return guard_response
-    if not isinstance(response, wire.Result):
-        return response
-    return wire.Result(response.last_insert_id, total_after - total_before)
-
-
-def _request(sql: str, values: tuple[wire.Value, ...] = ()) -> bytes:
-    return encode(wire.Request(wire.RequestType.EXEC_SQL, (0, sql), values))
+def join(results: Sequence[SeriesResult]) -> SeriesResult:
+    """Return the result that one request would have had for these consecutive parts of a series."""
+    rowids = [result._rowid.value for result in results if result.rows_affected]
+    columns = next((result.returned.columns for result in results if result.returned.columns), ())
+    return dataclasses.replace(
+        results[-1],
+        last_insert_id=rowids[-1] if rowids else None,
+        rows_affected=sum(result.rows_affected for result in results),
+        returned=Rows(columns, tuple(row for result in results for row in result.returned.rows)),
+        counts=tuple(count for result in results for count in result.counts),
+        returned_counts=tuple(count for result in results for count in result.returned_counts),
+    )

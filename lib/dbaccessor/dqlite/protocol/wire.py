@@ -29,6 +29,7 @@ MAX_BODY_BYTES = 64 << 20
 _ROWS: Final = 7  # The type of a response with rows.
 # A message's header: the body's length in words, the type, the schema (the body's format), and a flag.
 HEADER: Final = struct.Struct("<IBBH")
+_STEPS_HEADER: Final = struct.Struct("<4Q2qQ")
 _ROWS_DONE: Final = b"\xff" * WORD
 _ROWS_MORE: Final = b"\xee" * WORD
 
@@ -60,6 +61,7 @@ class RequestType(enum.IntEnum):
     REMOVE = 14  # (id,)
     CLUSTER = 16  # (format,); format 1 has the roles
     TRANSFER = 17  # (id,)
+    SERIES = 128  # Like EXEC_SQL. Only our engine has it (`dbaccessor.dqlite.protocol.series`).
 
 
 class Request(NamedTuple):
@@ -130,12 +132,30 @@ class RowsPart(NamedTuple):
     done: bool
 
 
+class Steps(NamedTuple):
+    """The response to SERIES. `series.SeriesResult` describes the fields.
+
+    Its body has the words of `_STEPS_HEADER`, the body of a response with rows, two counts for each step, and then the
+    error's message and the columns' declared types, each followed by NUL.
+    """
+
+    counts: tuple[int, ...]
+    returned_counts: tuple[int, ...]
+    returned: RowsPart
+    declared_types: tuple[str, ...]
+    failure: Failure | None
+    is_in_transaction: bool
+    script_bytes: int
+    total_changes: int
+    last_rowid: int
+
+
 @dataclass(frozen=True)
 class Empty:
     """The request succeeded. The response contains nothing of use, only the number of a database, or padding."""
 
 
-Response = Failure | Server | Members | Result | RowsPart | Empty
+Response = Failure | Server | Members | Result | RowsPart | Steps | Empty
 
 
 def encode(request: Request) -> bytes:
@@ -157,15 +177,6 @@ def encode(request: Request) -> bytes:
 def with_header_flag(request: bytes, flag: int) -> bytes:
     words, kind, schema, _ = HEADER.unpack_from(request)
     return HEADER.pack(words, kind, schema, flag) + request[HEADER.size :]
-
-
-def with_sql_prefix(request: bytes, sql: str) -> bytes:
-    """Insert `sql` before the statement of an EXEC_SQL request, without encoding its parameters again."""
-    words, *rest = HEADER.unpack_from(request)
-    prefix = sql.encode()
-    prefix += b" " * (-len(prefix) % WORD)
-    start = HEADER.size + WORD  # The statement follows the database's id.
-    return HEADER.pack(words + len(prefix) // WORD, *rest) + request[HEADER.size : start] + prefix + request[start:]
 
 
 def _encode_fields(*fields: int | str) -> bytes:
@@ -307,6 +318,27 @@ def _decode_rows(body: bytes) -> RowsPart:
     return RowsPart(tuple(columns), tuple(rows), marker == _ROWS_DONE)
 
 
+def _decode_steps(body: bytes) -> Steps:
+    rows_at = values.within(body, _STEPS_HEADER.size)
+    count, script_bytes, code, is_in_transaction, total_changes, rowid, rows_bytes = _STEPS_HEADER.unpack_from(body)
+    counts_at = rows_at + rows_bytes
+    texts_at = values.within(body, counts_at + 2 * count * WORD)
+    returned = _decode_rows(body[rows_at:counts_at])
+    counts = struct.unpack_from(f"<{2 * count}Q", body, counts_at)
+    message, *types = body[texts_at:].decode("utf-8", "replace").split("\0")
+    return Steps(
+        counts[::2],
+        counts[1::2],
+        returned,
+        tuple(types[: len(returned.columns)]),
+        Failure(code, message) if code else None,
+        bool(is_in_transaction),
+        script_bytes,
+        total_changes,
+        rowid,
+    )
+
+
 _RESPONSES: Final[dict[int, Callable[[bytes], Response]]] = {
     0: _decode_failure,
     1: _decode_server,
@@ -315,4 +347,5 @@ _RESPONSES: Final[dict[int, Callable[[bytes], Response]]] = {
     6: _decode_result,
     _ROWS: _decode_rows,
     8: _decode_empty,
+    128: _decode_steps,
 }

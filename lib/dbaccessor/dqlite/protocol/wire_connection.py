@@ -40,7 +40,6 @@ class WireConnection:
         self.answered_at = 0.0  # The `time.monotonic` time at which a request was last answered in full.
         self.has_timed_out = False  # Whether the connection was closed because a request timed out.
         self.querying = False  # Whether the node may still have to send parts of a response.
-        self.awaits_joined_writes = False  # Whether the pending response is for many statements (`series.Joined`).
         self.asked_at = 0.0  # When the current request began.
         self.led_at = 0.0  # The last time at which the node is known to have been the leader.
         self.slow_log = SlowLog()
@@ -78,10 +77,6 @@ class WireConnection:
     def check_result_size(self) -> None:
         """Raise Refused if the rows received so far are too large to keep in memory."""
 
-    def note_progress(self, deadline_seconds: float) -> None:
-        """Record that one of several statements has completed. A driver may give the next one a new deadline."""
-        self.asked_at = self.led_at = self.now()
-
     async def update_session(self, deadline_seconds: float | None) -> None:
         """Send any settings on which the next statement depends. This is called before the connection is reserved."""
 
@@ -112,10 +107,13 @@ class WireConnection:
             return response
         if not isinstance(response, wire.Failure):
             raise wire.ProtocolError(f"{type(response).__name__} was received instead of {expected.__name__}")
-        error = errors.from_failure(response.code, response.message, changes=changes)
-        if errors.spoils_connection(response.code) or _ROWS_YIELDED in response.message:
+        raise self.error_for(response, changes=changes)
+
+    def error_for(self, failure: wire.Failure, *, changes: bool) -> errors.DbAccessorError:
+        """Return the node's error, and close the connection if that leaves it in an unknown state."""
+        if errors.spoils_connection(failure.code) or _ROWS_YIELDED in failure.message:
             self.close()
-        raise error
+        return errors.from_failure(failure.code, failure.message, changes=changes)
 
     async def read_rows(self, sink: Sink | None = None) -> Rows:
         """Return all rows of the query that was sent. With `sink`, pass them to it instead, with no size limit."""
@@ -200,9 +198,7 @@ class _Conversation(NamedTuple):
         error_class = errors.Indefinite if self.changes else errors.NotReady
         # A frozen or partitioned leader does not confirm its leadership, so the wait for its successor is not counted.
         ran_seconds = self.connection.led_at - self.connection.asked_at
-        # Joined writes are slow only in sum, which is no reason to suspect them of having brought the leader down.
-        is_one_statement = self.is_statement and not self.connection.awaits_joined_writes
-        if is_one_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.connection.has_timed_out:
+        if self.is_statement and ran_seconds >= SLOW_STATEMENT_SECONDS and not self.connection.has_timed_out:
             return error_class(
                 f"{self.connection.explain(error)}; the statement had been running for {ran_seconds:.0f} s and may be"
                 " the cause, so it was not resent to the next leader: check it before retrying",

@@ -27,7 +27,9 @@ from dbaccessor.sql.values import WORD
 
 # (type, schema) pairs. A confirmed read asks the voters for their leader, and the leader for the members.
 _QUESTIONS: Final = frozenset({(RequestType.LEADER, 0), (RequestType.CLUSTER, 0)})
-_STATEMENTS: Final = frozenset((kind, n) for kind in (RequestType.EXEC_SQL, RequestType.QUERY_SQL) for n in (0, 1))
+_STATEMENTS: Final = frozenset(
+    (kind, schema) for kind in (RequestType.EXEC_SQL, RequestType.QUERY_SQL, RequestType.SERIES) for schema in (0, 1)
+)
 _BEFORE_OPEN: Final = _QUESTIONS | {(RequestType.OPEN, 0)}
 # A node closes the database when it loses its leadership. A second Open would then get a connection without limits.
 _AFTER_OPEN: Final = _QUESTIONS | _STATEMENTS

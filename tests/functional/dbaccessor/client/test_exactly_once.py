@@ -36,7 +36,13 @@ def transfer(db, writer):
         count(db, writer)
 
 
-WAYS = (count, count, count, count, log, transfer, transfer)
+def load(db, writer):
+    """The steps add up to one, unless a series is repeated or cut short."""
+    with db.transaction():
+        db.executemany("UPDATE counter SET n = n + ? WHERE writer = ?", [*[(1, writer)] * 101, (-100, writer)])
+
+
+WAYS = (count, count, count, count, log, load, transfer, transfer)
 
 
 @pytest.mark.long

@@ -18,6 +18,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 import dbaccessor
 from dbaccessor import dbapi
+from injection import request_counts
 
 
 class Base(orm.DeclarativeBase):
@@ -348,7 +349,7 @@ def test_native_datetime_leaves_dates_to_the_driver_as_with_sqlite3(url, detect_
     assert store_and_read(url) == store_and_read("sqlite://")
 
 
-def flush_notes(url, texts, *, setup=(), columns=(), options=None):
+def flush_notes(url, texts, *, setup=(), columns=(), options=None, ignored=(sa.exc.IntegrityError,)):
     """Flush a new object for each text. Return the number of INSERTs, each object's values, and the stored rows."""
 
     class Note:
@@ -369,7 +370,7 @@ def flush_notes(url, texts, *, setup=(), columns=(), options=None):
         connection.commit()
         connection.execution_options(**options or {})
         sa.event.listen(connection, "before_cursor_execute", lambda *call: inserts.append(call[2].startswith("INSERT")))
-        with orm.Session(connection, expire_on_commit=False) as session, contextlib.suppress(sa.exc.IntegrityError):
+        with orm.Session(connection, expire_on_commit=False) as session, contextlib.suppress(*ignored):
             session.add_all(notes)
             session.commit()
         stored = connection.execute(table.select().order_by(table.c.id)).all()
@@ -384,21 +385,15 @@ def flush_notes(url, texts, *, setup=(), columns=(), options=None):
         "INSERT INTO note (id) VALUES (9223372036854775807)",  # From then on, SQLite chooses ids at random.
     ],
 )
-def test_a_flush_combines_its_inserts_and_gives_each_object_its_own_key(url, setup):
+def test_a_flush_takes_few_requests_and_gives_each_object_its_own_key(url, setup, monkeypatch):
     texts = [f"note {n * 7919 % 1500}" for n in range(1500)]
     created = sa.Column("created", sa.DateTime, default=sa.func.now())
+    requests = request_counts.watch(monkeypatch)
 
-    insert_count, notes, stored = flush_notes(url, texts, setup=[setup], columns=[created])
+    _, notes, stored = flush_notes(url, texts, setup=[setup], columns=[created])
 
-    assert insert_count == 2
+    assert len(requests) < len(texts) / 10
     assert sorted(notes) == [(row.id, row.text) for row in stored if row.text]
-
-
-def test_a_flush_of_large_values_is_split_by_size(url):
-    insert_count, notes, stored = flush_notes(url, [str(n) * 100_000 for n in range(5)])
-
-    assert insert_count == 3
-    assert notes == stored
 
 
 @pytest.mark.parametrize(
@@ -406,9 +401,11 @@ def test_a_flush_of_large_values_is_split_by_size(url):
     [
         lambda: {"columns": [sa.Column("rank", sa.Integer, default=sa.text("(SELECT count(*) FROM note)"))]},
         lambda: {"columns": [sa.Column("up", sa.ForeignKey("note.id"), default=2)]},
+        lambda: {"texts": "abcb"},
+        lambda: {"texts": [str(n) * 400_000 for n in range(5)]},
         lambda: {"texts": "abcb", "options": {"isolation_level": "AUTOCOMMIT"}},
     ],
-    ids=["subquery", "foreign key to a later row", "failure in autocommit mode"],
+    ids=["subquery", "foreign key to a later row", "failure", "large values", "failure in autocommit mode"],
 )
 def test_a_flush_whose_rows_depend_on_each_other_matches_a_file(url, make_arguments):
     def flush(url):
@@ -417,22 +414,12 @@ def test_a_flush_whose_rows_depend_on_each_other_matches_a_file(url, make_argume
     assert flush(url) == flush("sqlite://")
 
 
-def test_a_flush_sends_adapted_values_one_at_a_time(url):
-    class Document:
-        def __conform__(self, protocol):
-            return f"document {id(self)}"
+@pytest.mark.parametrize("last_text", ["b", object()], ids=["constraint", "parameter"])
+def test_a_failed_flush_names_its_row(url, last_text):
+    with pytest.raises(sa.exc.DBAPIError) as failure:
+        flush_notes(url, ["a", "b", "c", last_text, "e"], ignored=())
 
-    insert_count, _, stored = flush_notes(url, [Document(), Document(), Document()])
-
-    assert (insert_count, len(stored)) == (3, 3)
-
-
-def test_a_flush_accepts_a_foreign_key_to_a_name_with_a_dot(url):
-    user = sa.Table("app.user", sa.MetaData(), sa.Column("id", sa.Integer, primary_key=True))
-
-    insert_count, _, stored = flush_notes(url, "abc", columns=[sa.Column("author", sa.ForeignKey(user.c.id))])
-
-    assert (insert_count, len(stored)) == (1, 3)
+    assert failure.value.params == (last_text,)
 
 
 def test_a_failed_bulk_insert_keeps_its_earlier_rows(engine):

@@ -16,12 +16,6 @@ CHANGES = (
         "tests/functional/dbaccessor/dbapi/like_sqlite3/test_settings.py::test_pragmas_that_change_results_apply_to_their_own_connection_only",
     ),
     Change(
-        "executemany puts rows together whose values depend on each other",
-        "dbaccessor.sql.writes:_around_row",
-        "lambda statement, tokens: original(statement, tokens) or (statement.sql.partition('(?')[0], '')",
-        "tests/functional/dbaccessor/dbapi/like_sqlite3/test_writes.py::test_executemany_leaves_the_rows_that_sqlite3_leaves",
-    ),
-    Change(
         "a signal handler's COMMIT takes the answer to the statement that it has interrupted",
         "dbaccessor.dbapi.transactions:Transactions.wait_for",
         "lambda self, request, *arguments: request(*arguments)",
@@ -34,34 +28,25 @@ CHANGES = (
         "tests/functional/dbaccessor/dbapi/like_sqlite3/test_writes.py::test_executemany_consumes_no_iterator_row_after_a_failing_one",
     ),
     Change(
-        "the rows of executemany behind one that has ended the transaction commit by themselves",
-        "dbaccessor.dqlite.protocol.series:_GUARD",
-        "'SELECT 1 WHERE 0'",
-        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_no_row_of_a_series_is_stored_after_a_trigger_has_ended_the_transaction",
+        "the writes behind a series that has ended the transaction commit by themselves",
+        "dbaccessor.dqlite.protocol.series:run",
+        """
+async def changed(*arguments):
+    return dataclasses.replace(await original(*arguments), ends_transaction=False)
+""",
+        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_no_row_is_stored_after_a_trigger_has_ended_the_transaction",
     ),
     Change(
-        "the rows of executemany behind one that has failed stay",
-        "dbaccessor.dqlite.protocol.series:_TAKE_BACK",
-        "_KEEP",
-        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_updates_leave_what_they_leave_in_sqlite3",
+        "a replay runs only the first step of a series",
+        "dbaccessor.dqlite.protocol.series:Repeated.after",
+        "lambda self, result: None",
+        "tests/functional/dbaccessor/dbapi/test_series.py::test_older_leader_runs_and_replays_the_writes_one_by_one",
     ),
     Change(
-        "the row count of executemany includes the rows that triggers and foreign keys change",
-        "dbaccessor.client.core.batching:_MAY_MISCOUNT",
-        "'0'",
-        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_counters_leave_out_indirect_changes_as_in_sqlite3",
-    ),
-    Change(
-        "a later row of executemany hides a foreign key violation, and rolls back the earlier rows",
-        "dbaccessor.client.core.batching:_MAY_HIDE_VIOLATION",
-        "'0'",
-        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_later_row_cannot_roll_back_the_rows_before_a_foreign_key_violation",
-    ),
-    Change(
-        "a replay misreads the responses to joined writes",
-        "dbaccessor.client.core.replay:ReplayableTransaction._run_again",
-        "lambda self, connection, call: self._run(connection, call)",
-        "tests/functional/dbaccessor/dbapi/test_executemany.py::test_joined_writes_are_replayed_only_if_they_change_as_many_rows",
+        "a script's writes read the counters of a pooled connection",
+        "dbaccessor.dbapi.preparation:Preparer.reserved_words",
+        "lambda self: set()",
+        "tests/functional/dbaccessor/dbapi/test_series.py::test_script_leaves_what_it_leaves_in_sqlite3",
     ),
     Change(
         "a library writes into a redirected file, past the cluster",
@@ -110,12 +95,6 @@ CHANGES = (
         "dbaccessor.frameworks.dialect:_refuse_swapped_driver",
         'event.remove(Engine, "engine_connect", original)',
         "tests/functional/dbaccessor/frameworks/test_sqlalchemy.py::test_a_url_whose_driver_was_swapped_is_refused",
-    ),
-    Change(
-        "a flush accepts a reference to a row that it inserts later",
-        "dbaccessor.frameworks.combined_flush:_may_refer_to_itself",
-        "lambda table: False",
-        "tests/functional/dbaccessor/frameworks/test_sqlalchemy.py::test_a_flush_whose_rows_depend_on_each_other_matches_a_file",
     ),
     Change(
         "a restarted program finds no file, and runs its first-time setup again",

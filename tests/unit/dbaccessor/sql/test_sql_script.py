@@ -55,6 +55,14 @@ def test_long_input_is_split_in_linear_time(line):
     assert len(split(text)) == len(list(tokens.split_script(text)))
 
 
+@pytest.mark.parametrize("space", ["\xa0", "\u3000", "\x1f", "\x85"])
+def test_only_sqlites_spaces_are_stripped(space):
+    first, second = f"DELETE FROM t{space}", f"{space}DELETE /**/ FROM t{space}"
+
+    assert list(tokens.split_script(f"{first};\n{second}\n")) == [first, second]
+    assert split(f"{first};\n{second}\n") == [f"{first};", second]
+
+
 def test_unclosed_quote_fails_at_the_length_limit():
     with pytest.raises(Unreadable, match="unclosed quote"):
         split("SELECT '" + "a\n" * 100, 50)

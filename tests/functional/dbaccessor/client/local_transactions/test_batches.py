@@ -4,17 +4,14 @@ import pytest
 
 from clusters.replica_writer import obstacle
 from dbaccessor import dbapi
-from dbaccessor.client.local_transactions import leader_requests
+from dbaccessor.client.local_transactions import transaction
 from fault_run import batches
 
 
 @pytest.mark.parametrize(
     ("count", "has_function", "moves"), [(99, False, False), (100, False, True), (100, True, False)]
 )
-def test_a_large_batch_moves_the_transaction_unless_it_may_need_a_function(
-    site, monkeypatch, count, has_function, moves
-):
-    monkeypatch.setattr(leader_requests, "MAX_WRITES", 100)
+def test_a_large_batch_moves_the_transaction_unless_it_may_need_a_function(site, count, has_function, moves):
     site.remote.execute("CREATE TABLE tally AS SELECT 0 AS n")
 
     with site.db.transaction():
@@ -31,14 +28,15 @@ def test_a_failing_row_keeps_the_earlier_ones_and_their_counters(site):
 
     with site.db.transaction():
         with pytest.raises(dbapi.IntegrityError):
-            site.db.executemany("INSERT INTO tally VALUES (?)", [(n % 251,) for n in range(600)])
-        assert site.db.execute("SELECT last_insert_rowid()").scalar() == 251
+            site.db.executemany("INSERT INTO tally VALUES (?)", [(n % 51,) for n in range(90)])
+        assert site.db.execute("SELECT last_insert_rowid()").scalar() == 51
         assert obstacle(site.db) is None
 
-    assert site.remote.execute("SELECT count(*) FROM tally").scalar() == 251
+    assert site.remote.execute("SELECT count(*) FROM tally").scalar() == 51
 
 
-def test_scripts_and_rows_leave_the_same_on_the_replica_and_on_the_leader(site):
+def test_scripts_and_rows_leave_the_same_on_the_replica_and_on_the_leader(site, monkeypatch):
+    monkeypatch.setattr(transaction, "_MIN_WRITES_TO_MOVE", 1000)
     site.remote.executescript(";".join(batches.SCHEMA))
 
     batches.write(site.remote, "leader")

@@ -362,11 +362,3 @@ def test_string_enum_is_encoded_as_its_value():
     sent = [wire.encode(wire.Request(RequestType.QUERY_SQL, (0, sql))) for sql in (Sql.COUNT, str(Sql.COUNT.value))]
     assert sent[0] == sent[1]
     assert b"SELECT count(*) FROM lease\0" in sent[0]
-
-
-@pytest.mark.parametrize("parameters", [(), ("é", None, 1.5), tuple(range(300))])
-def test_a_prefix_gives_the_request_of_the_longer_statement(parameters):
-    def encode(sql):
-        return wire.encode(Request(RequestType.EXEC_SQL, (0, sql), parameters))
-
-    assert wire.with_sql_prefix(encode("DELETE FROM t"), "RELEASE a;") == encode("RELEASE a;      DELETE FROM t")
