@@ -210,3 +210,86 @@ int dbaccessor_is_undone(sqlite3_stmt *statement, int has_changed_rows)
 	}
 	return !may_keep_changes;
 }
+
+/* Return whether pages may be overwritten now. An open cursor would keep pointers into their former content. */
+static int may_replace_pages(sqlite3 *db)
+{
+	Btree *btree = db->aDb[0].pBt;
+	return !db->autoCommit && sqlite3BtreeTxnState(btree) == SQLITE_TXN_WRITE && btree->pBt->pCursor == 0;
+}
+
+/* Store the size in the header, and raise the schema cookie, so that no connection keeps its root page numbers. */
+static int update_header(sqlite3 *db, Pgno page_count, u32 old_cookie)
+{
+	BtShared *shared = db->aDb[0].pBt->pBt;
+	int code = sqlite3PagerWrite(shared->pPage1->pDbPage);
+	if (code == SQLITE_OK) {
+		shared->nPage = page_count;
+		put4byte(shared->pPage1->aData + 28, page_count);
+		put4byte(shared->pPage1->aData + 40, old_cookie + 1);
+		db->mDbFlags |= DBFLAG_SchemaChange; /* A rollback then discards the parsed schema. */
+	}
+	return code;
+}
+
+static int overwrite_page(BtShared *shared, Pgno number, const u8 *content)
+{
+	DbPage *page;
+	int code = sqlite3PagerGet(shared->pPager, number, &page, 0);
+	if (code != SQLITE_OK) {
+		return code;
+	}
+	code = sqlite3PagerWrite(page);
+	if (code == SQLITE_OK) {
+		memcpy(sqlite3PagerGetData(page), content, shared->pageSize);
+		((MemPage *)sqlite3PagerGetExtra(page))->isInit = 0;
+	}
+	sqlite3PagerUnref(page);
+	return code;
+}
+
+/* Overwrite or append `count` pages of the main database. The content of the lock page is ignored.
+ *
+ * Return SQLITE_MISUSE if this would leave a gap, which a node cannot store. Return SQLITE_FORMAT for a header with
+ * another page size, journal mode or text encoding, because open connections would not notice that change. */
+int dbaccessor_write_pages(sqlite3 *db, sqlite3_int64 first, int count, const unsigned char *content)
+{
+	BtShared *shared = db->aDb[0].pBt->pBt;
+	if (!may_replace_pages(db) || first < 1 || count < 1) {
+		return SQLITE_MISUSE;
+	}
+	Pgno lock_page = PENDING_BYTE_PAGE(shared);
+	Pgno page_count = shared->nPage;
+	const u8 *header = shared->pPage1->aData;
+	if (first > page_count + 1 + (page_count + 1 == lock_page)) {
+		return SQLITE_MISUSE;
+	}
+	if (first == 1 && (memcmp(content, header, 20) != 0 || memcmp(content + 56, header + 56, 4) != 0)) {
+		return SQLITE_FORMAT;
+	}
+	u32 cookie = get4byte(header + 40);
+	int code = update_header(db, page_count, cookie); /* Now the second call cannot fail. */
+	if (code != SQLITE_OK) {
+		return code;
+	}
+	for (Pgno number = (Pgno)first; number < first + count && code == SQLITE_OK; number++) {
+		if (number != lock_page) {
+			code = overwrite_page(shared, number, content + (number - first) * shared->pageSize);
+			page_count = code == SQLITE_OK && number > page_count ? number : page_count;
+		}
+	}
+	update_header(db, page_count, cookie);
+	return code;
+}
+
+/* Cut the main database off after this many pages. */
+int dbaccessor_truncate_pages(sqlite3 *db, sqlite3_int64 count)
+{
+	BtShared *shared = db->aDb[0].pBt->pBt;
+	if (!may_replace_pages(db) || count < 1 || count > shared->nPage || count == PENDING_BYTE_PAGE(shared)) {
+		return SQLITE_MISUSE;
+	}
+	shared->bDoTruncate = 1;
+	shared->incrVacuum = 1; /* The commit must not apply the auto_vacuum mode of the former content. */
+	return update_header(db, (Pgno)count, get4byte(shared->pPage1->aData + 40));
+}

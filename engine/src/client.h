@@ -78,6 +78,8 @@ struct client {
 	struct changes changes;
 	enum path path;
 
+	bool has_written_pages; /* In the open transaction. See page_copy.c. */
+
 	struct share share;
 	/* That of the shared write that runs, if it has RETURNING. Without a mark, it stays until the next one. */
 	char outcome[MAX_OUTCOME_BYTES];
@@ -113,6 +115,11 @@ int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages);
 
 /* confinement.c */
 int confinement_set_up(struct client *client, sqlite3 *db);
+
+/* page_copy.c */
+int page_copy_set_up(struct client *client, sqlite3 *db);
+/* Call this before each commit. It sets a refusal if the transaction would store a damaged database. */
+void page_copy_check(struct client *client);
 
 /* client_transactions.c */
 int client_transactions_set_up(struct client *client, sqlite3 *db);

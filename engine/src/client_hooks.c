@@ -209,6 +209,11 @@ static void explain_refusal(struct client *client, int *code, const char **messa
 		*message = "the result contains text with NUL, which this client cannot receive: upgrade dbaccessor, or"
 			   " CAST the value AS BLOB";
 		return;
+	case REFUSED_FOR_PAGES:
+		*code = SQLITE_ERROR;
+		*message = "the transaction was rolled back, because its pages would damage the database: see the"
+			   " leader's log";
+		return;
 	case REFUSED_FOR_STACK:
 		snprintf(client->message, sizeof client->message,
 			 "the statement needs more than the limit of %d MiB of stack: " STACK_REMEDY,

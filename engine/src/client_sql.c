@@ -46,6 +46,7 @@ static int before_commit(void *data)
 		/* The client has sent this statement as a part of that transaction, before it knew. */
 		client->account->refusal = REFUSED_AFTER_ROLLBACK;
 	}
+	page_copy_check(client);
 	/* The commit copies the changed pages, which now become the database's. */
 	budget_suspend();
 	bool is_refused = client->account->refusal != NOT_REFUSED ||
@@ -54,8 +55,11 @@ static int before_commit(void *data)
 	return is_refused;
 }
 
-static void after_rollback(void *client)
+static void after_rollback(void *data)
 {
+	struct client *client = data;
+
+	client->has_written_pages = false;
 	forget_rowid(client);
 	client_transactions_end(client, false);
 }
@@ -214,6 +218,9 @@ int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
 	}
 	if (code == SQLITE_OK) {
 		code = client_transactions_set_up(client, db);
+	}
+	if (code == SQLITE_OK) {
+		code = page_copy_set_up(client, db);
 	}
 	if (code == SQLITE_OK) {
 		code = python.define_functions(db);

@@ -2,7 +2,9 @@
  *
  * The connection sees an ordinary database with a rollback journal, and keeps the pages that it changes in its cache.
  * It never opens the replica's files. Its pages come from a second, read-only connection, whose read transaction lasts
- * as long as the first one's lock. So a commit fails, and so does a transaction that outgrows the cache. */
+ * as long as the first one's lock. So a commit fails, and so does a transaction that outgrows the cache.
+ *
+ * The leader also uses an overlay, to check the pages of a client's transaction before it commits. */
 
 #include <pthread.h>
 #include <sqlite3.h>
@@ -19,6 +21,8 @@
 /* The applier blocks readers only for a moment, while it empties the write-ahead log. */
 #define BUSY_MS 100
 
+#define VFS_NAME "dbaccessor-overlay"
+
 /* engine/sqlite_appendix.c */
 sqlite3_int64 dbaccessor_database_bytes(sqlite3 *db);
 int dbaccessor_read_database(sqlite3 *db, void *buffer, int size, sqlite3_int64 offset);
@@ -26,17 +30,25 @@ int dbaccessor_read_database(sqlite3 *db, void *buffer, int size, sqlite3_int64 
 struct overlay {
 	sqlite3_file base;
 	sqlite3 *source;
-	sqlite3_stmt *snapshot; /* While it is unfinished, the source has a read transaction. */
+	/* While it is unfinished, the source has a read transaction. It is NULL if the source is borrowed. */
+	sqlite3_stmt *snapshot;
 	uint32_t data_version;
 };
 
 static sqlite3_vfs *real_vfs;
+/* The source of the overlay that this thread opens next. It already has a transaction. */
+static _Thread_local sqlite3 *borrowed_source;
+
+static bool has_transaction(const struct overlay *overlay)
+{
+	return overlay->snapshot == NULL || sqlite3_stmt_busy(overlay->snapshot);
+}
 
 static int close_file(sqlite3_file *file)
 {
 	struct overlay *overlay = (struct overlay *)file;
 	sqlite3_finalize(overlay->snapshot);
-	return sqlite3_close(overlay->source);
+	return overlay->source == borrowed_source ? SQLITE_OK : sqlite3_close(overlay->source);
 }
 
 /* SQLite keeps its cache from one transaction to the next unless the change counter differs. A database with a
@@ -55,7 +67,7 @@ static void adapt_header(const struct overlay *overlay, unsigned char *buffer, i
 static int get_size(sqlite3_file *file, sqlite3_int64 *size)
 {
 	struct overlay *overlay = (struct overlay *)file;
-	*size = sqlite3_stmt_busy(overlay->snapshot) ? dbaccessor_database_bytes(overlay->source) : 0;
+	*size = has_transaction(overlay) ? dbaccessor_database_bytes(overlay->source) : 0;
 	return SQLITE_OK;
 }
 
@@ -81,7 +93,7 @@ static int lock(sqlite3_file *file, int level)
 	if (level > SQLITE_LOCK_RESERVED) { /* SQLite asks for this before its first write to the file. */
 		return SQLITE_FULL;
 	}
-	if (!sqlite3_stmt_busy(overlay->snapshot)) {
+	if (!has_transaction(overlay)) {
 		if (sqlite3_step(overlay->snapshot) != SQLITE_ROW) {
 			sqlite3_reset(overlay->snapshot);
 			return SQLITE_IOERR_RDLOCK;
@@ -158,6 +170,16 @@ static const sqlite3_io_methods METHODS = {
 	.xDeviceCharacteristics = get_characteristics,
 };
 
+static int open_source(struct overlay *overlay, const char *name)
+{
+	int code = sqlite3_open_v2(name, &overlay->source, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, real_vfs->zName);
+	if (code == SQLITE_OK) {
+		sqlite3_busy_timeout(overlay->source, BUSY_MS);
+		code = sqlite3_prepare_v2(overlay->source, "PRAGMA data_version", -1, &overlay->snapshot, NULL);
+	}
+	return code;
+}
+
 static int open_file(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags, int *granted_flags)
 {
 	(void)vfs;
@@ -170,11 +192,8 @@ static int open_file(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int
 	if ((flags & SQLITE_OPEN_MAIN_DB) == 0) { /* The journal must stay in memory. */
 		return SQLITE_CANTOPEN;
 	}
-	int code = sqlite3_open_v2(name, &overlay->source, SQLITE_OPEN_READONLY | SQLITE_OPEN_NOMUTEX, real_vfs->zName);
-	if (code == SQLITE_OK) {
-		sqlite3_busy_timeout(overlay->source, BUSY_MS);
-		code = sqlite3_prepare_v2(overlay->source, "PRAGMA data_version", -1, &overlay->snapshot, NULL);
-	}
+	overlay->source = borrowed_source;
+	int code = borrowed_source == NULL ? open_source(overlay, name) : SQLITE_OK;
 	if (code != SQLITE_OK) {
 		close_file(file);
 		return code;
@@ -209,7 +228,7 @@ static void register_vfs(void)
 		return;
 	}
 	vfs = *real_vfs;
-	vfs.zName = "dbaccessor-overlay";
+	vfs.zName = VFS_NAME;
 	vfs.szOsFile += (int)sizeof(struct overlay);
 	vfs.xOpen = open_file;
 	vfs.xAccess = find_no_file;
@@ -223,4 +242,14 @@ __attribute__((visibility("default"))) void dbaccessor_register_overlay_v2(void)
 {
 	static pthread_once_t once = PTHREAD_ONCE_INIT;
 	pthread_once(&once, register_vfs);
+}
+
+/* Call `check` with a VFS on which it can open what the transaction of `source` sees, and return its result. */
+int overlay_check(sqlite3 *source, int (*check)(const char *name, const char *vfs))
+{
+	dbaccessor_register_overlay_v2();
+	borrowed_source = source;
+	int code = check("/transaction", VFS_NAME);
+	borrowed_source = NULL;
+	return code;
 }

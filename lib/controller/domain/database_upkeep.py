@@ -51,6 +51,7 @@ async def restore(databases: Databases, file: str, database: str, name: str, con
             " or copy rows from it with `dbaccessor export`"
         )
     controller = databases.database(CONTROLLER)
+    await loading.require_support(databases.connector)
     async with loading.open_backup(Path(file), database) as (manifest, source):
         backup_records = await asyncio.to_thread(application_databases.read_from_backup, Path(file))
         if backup_records:
@@ -64,7 +65,7 @@ async def restore(databases: Databases, file: str, database: str, name: str, con
         await databases.create(
             name, provided=lambda tx: application_databases.replace(tx, Change(restoring, restoring))
         )
-        await source.load(databases.connector, name)
+        await loading.Load(databases.connector, name).run(source)
     restored = msgspec.structs.replace(restoring, state="ready")
     await controller.run(lambda tx: application_databases.replace(tx, Change(restoring, restored)), deadline_seconds=60)
     return restored

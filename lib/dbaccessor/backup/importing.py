@@ -1,8 +1,9 @@
-"""Adds a database to a running cluster, so that programs see either all of it or none.
+"""Adds a database to a running cluster, or replaces its content, so that programs see all of the file or none.
 
 Programs can only open a database that has a row in `namespace_list`, and backups omit content whose incarnation has no
-row (`dbaccessor.client.aio.namespaces`). An import therefore reserves the name, loads the content under a new
-incarnation, and inserts the row last. A later import of the same name takes the reservation over and starts afresh.
+row (`dbaccessor.client.aio.namespaces`). To add a database, an import therefore reserves the name, loads the content
+under a new incarnation, and inserts the row last. A later import of the same name takes the reservation over and starts
+afresh. A database that exists keeps its row and its incarnation.
 """
 
 from __future__ import annotations
@@ -11,50 +12,84 @@ import asyncio
 import contextlib
 import secrets
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
+from dbaccessor.backup import loading
 from dbaccessor.backup.loading import Source
+from dbaccessor.backup.progress import Progress
 from dbaccessor.client import retry
 from dbaccessor.client.aio import namespaces, reservations, schema
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 
 _STEP_SECONDS: Final = 120.0
-_ABANDON_SECONDS: Final = 30.0
+_UNDO_SECONDS: Final = 30.0
 _PREFIX: Final = "import-"
 
 
 class Import:
-    """One attempt to add the database `name`. Its methods raise DbAccessorError."""
+    """One attempt to import the database `name`. Its methods raise DbAccessorError.
 
-    def __init__(self, databases: Databases, name: str) -> None:
+    The database must be missing or empty, unless `old_copy` names the file in which to save its present content.
+    """
+
+    def __init__(
+        self, databases: Databases, name: str, *, old_copy: Path | None = None, progress: Progress | None = None
+    ) -> None:
         self._databases = databases
         self._name = name
+        self._old_copy = old_copy
+        self._progress = progress
         self._incarnation = _PREFIX + secrets.token_hex(8)
 
-    async def check(self) -> None:
-        """Raise Refused if the database exists. Changes nothing."""
-        await self._run(CONTROLLER, self._require_unlisted, read_only=True)
-        await self._run(self._name, self._read_content, read_only=True)
+    async def check(self) -> str | None:
+        """Return the database's incarnation if it exists. Raises Refused if it may not be loaded. Changes nothing."""
+        is_empty = await loading.is_empty(self._databases.connector, self._name)
+        incarnation = await self._run(CONTROLLER, self._listed_incarnation, read_only=True)
+        if incarnation is None:
+            await self._run(self._name, self._read_content, read_only=True)
+        elif not is_empty and self._old_copy is None:
+            raise self._exists("an earlier import has completed" if incarnation.startswith(_PREFIX) else "")
+        return incarnation
 
     async def run(self, source: Source) -> None:
+        if (incarnation := await self.check()) is None:
+            await self._add(source)
+        else:
+            await self._replace(source, incarnation)
+
+    async def _replace(self, source: Source, incarnation: str) -> None:
+        async def forget_patches(tx: Transaction) -> None:
+            """Make the next `Databases.create` apply the schema patches that the new content lacks."""
+            sql = "UPDATE namespace_list SET complete = '' WHERE namespace = ? AND incarnation = ?"
+            await tx.execute(sql, (self._name, incarnation))
+
+        await self._databases.finish_creation(self._name)
+        await self._run(CONTROLLER, forget_patches)  # This process may be killed before the second call.
+        connector = self._databases.connector
+        load = loading.Load(connector, self._name, incarnation, old_copy=self._old_copy, progress=self._progress)
+        await _undoing(load.run(source), load.discard)
+        await self._run(CONTROLLER, forget_patches)
+
+    async def _add(self, source: Source) -> None:
         """Load the database and publish it. After a refusal or a cancellation, free its name and its pages again.
 
         If that fails, or the cluster is unavailable, the name stays reserved, so that no program starts on an empty
-        or partial database.
+        database.
         """
-        try:
+
+        async def add() -> None:
             await self._run(CONTROLLER, self._reserve)
             await self._empty()
             # Whoever cancels the import from now on finds this incarnation in the content, and so stops the loading.
             await self._run(CONTROLLER, self._require_reserved, read_only=True)
-            await source.load(self._databases.connector, self._name, self._incarnation)
+            connector = self._databases.connector
+            await loading.Load(connector, self._name, self._incarnation, progress=self._progress).run(source)
             await self._run(CONTROLLER, self._publish)
-        except (errors.Refused, asyncio.CancelledError) as error:
-            if not isinstance(error, errors.LATER):
-                await self._abandon()
-            raise
+
+        await _undoing(add(), lambda: self._databases.cancel_import(self._name, self._incarnation))
 
     async def _reserve(self, tx: Transaction) -> None:
         await self._require_unlisted(tx)
@@ -86,10 +121,6 @@ class Import:
             await tx.execute(sql, (self._name, self._incarnation))
             await reservations.release(tx, self._name, self._incarnation)
 
-    async def _abandon(self) -> None:
-        with contextlib.suppress(errors.DbAccessorError):
-            await self._databases.cancel_import(self._name, self._incarnation, deadline_seconds=_ABANDON_SECONDS)
-
     async def _require_reserved(self, tx: Transaction) -> None:
         await self._require_unlisted(tx)
         if await reservations.holder(tx, self._name) != self._incarnation:
@@ -108,13 +139,16 @@ class Import:
         if incarnation := await namespaces.read_incarnation(tx):
             return incarnation
         if await namespaces.has_user_objects(tx):
-            raise self._exists("it is not listed, but has tables")
+            raise errors.Refused(
+                f"the database {self._name} already exists (it is not listed, but has tables), so nothing was changed:"
+                " choose a new name with --database"
+            )
         return ""
 
     def _exists(self, detail: str) -> errors.Refused:
         return errors.Refused(
             f"the database {self._name} already exists{detail and f' ({detail})'}, so nothing was changed: choose a new"
-            " name with --database, or stop every member and add --put-aside to replace all databases"
+            " name with --database, or add --replace"
         )
 
     async def _run[T](self, name: str, fn: Callable[[Transaction], Awaitable[T]], *, read_only: bool = False) -> T:
@@ -126,3 +160,14 @@ class Import:
             lambda: database.run(fn, read_only=read_only, foreign_keys=keys, deadline_seconds=retry.left(deadline)),
             deadline,
         )
+
+
+async def _undoing(work: Awaitable[None], undo: Callable[[], Awaitable[object]]) -> None:
+    """Wait for `work`. If it is refused or cancelled, try `undo`."""
+    try:
+        await work
+    except (errors.Refused, asyncio.CancelledError) as error:
+        if not isinstance(error, errors.LATER):
+            with contextlib.suppress(errors.DbAccessorError, TimeoutError):
+                await asyncio.wait_for(undo(), _UNDO_SECONDS)
+        raise

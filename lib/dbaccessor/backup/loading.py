@@ -1,74 +1,66 @@
-"""Loads a backup's database or a SQLite file into a new database on the running cluster, while the others serve.
+"""Replaces the pages of one database on the running cluster with those of a file, while the others serve.
 
-Each step is a transaction that also increments a counter. A step whose outcome is unknown, for example after a leader
-change, can therefore be retried and still takes effect exactly once. The counter is the rowid of the fence table's only
-row, which starts at 1, has no other meaning, and disappears with the content.
+One transaction switches from the old content to the new. It only commits if the leader's pages have the file's digest,
+and pass the leader's own check. It also stores a new random *token*, from which a retry learns that it has committed.
+
+An empty database can load a file of any size, because most pages are *staged* first. Each step appends them at their
+final numbers, as leaves of the free list, whose content SQLite ignores. So the database remains valid and empty, and
+snapshots, replicas and backups need no special case. The last transaction only writes the pages that were in use.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable
+import functools
+import logging
+import secrets
+import shutil
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.backup import archive
-from dbaccessor.backup.archive import BadArchive, Manifest
+from dbaccessor.backup import archive, page_file, reindexing, sqlite_files, sqlite_header, work_folder
+from dbaccessor.backup.archive import PAGE_BYTES, BadArchive, Manifest
+from dbaccessor.backup.page_file import Identity, PageFile
+from dbaccessor.backup.page_requests import REQUEST_PAGES, Target
 from dbaccessor.backup.progress import Progress
-from dbaccessor.backup.sql_dump import Dump, Step
 from dbaccessor.client import retry
+from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.connectors import Connector
-from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.connection import Connection
-from dbaccessor.sql.internal_tables import FENCE
+from dbaccessor.state import free_space
+from dbaccessor.support import files
 
-_STEP_SECONDS: Final = 60.0
-_STEP_COUNT_QUERY: Final = f"SELECT rowid - 1, incarnation FROM {FENCE}"
-_COUNT_STEP: Final = f"UPDATE {FENCE} SET rowid = rowid + 1"
+log = logging.getLogger(__name__)
+
+# One trunk page of the free list can list this many leaves. Other databases wait for one such step at a time.
+STEP_PAGES = 1000
+_RETRY_SECONDS: Final = 120.0
+# The leader counts its page cache against the transaction limit, including the overhead and the pages it has read.
+_USABLE_SHARE: Final = 0.9
 _RETRYABLE: Final = (errors.NotReady, errors.NotLeader, errors.Indefinite)
 
 
 class Source:
-    """A database to load, read on a dedicated thread. Use `open_source` to create one.
+    """A file to load, which is only used on its own thread. Use `open_source` to create one."""
 
-    `rows` counts the rows that have been loaded.
-    """
-
-    def __init__(self, dump: Dump, thread: ThreadPoolExecutor, progress: Progress) -> None:
-        self.rows = 0
-        self._dump = dump
+    def __init__(self, file: PageFile, thread: ThreadPoolExecutor) -> None:
+        self._file = file
         self._thread = thread
-        self._progress = progress
 
-    async def load(self, connector: Connector, name: str, incarnation: str | None = None) -> None:
-        """Copy everything into the database `name`, which the caller has just created. Raises DbAccessorError.
-
-        With `incarnation`, raise Refused as soon as the database has another one.
-        """
-        total_rows = await asyncio.wrap_future(self._thread.submit(self._dump.count_rows))
-        steps = self._dump.steps()
-        upcoming = self._thread.submit(next, steps, None)
-        with contextlib.closing(_Target(connector, name, incarnation)) as target:
-            count = 0
-            while step := await asyncio.wrap_future(upcoming):
-                upcoming = self._thread.submit(next, steps, None)  # Read ahead while the leader is working.
-                percent = 100 * self.rows // max(total_rows, self.rows, 1)
-                self._progress.set(f"loading {step.table or 'the schema'}: {percent}% of all {total_rows} rows")
-                await target.apply(step, count)
-                self.rows += step.rows
-                count += 1
+    async def call[*Arguments, T](self, method: Callable[[PageFile, *Arguments], T], *arguments: *Arguments) -> T:
+        return await asyncio.wrap_future(self._thread.submit(method, self._file, *arguments))
 
 
 @contextlib.asynccontextmanager
-async def open_source(open_dump: Callable[[], Dump], progress: Progress | None = None) -> AsyncIterator[Source]:
-    """Call `open_dump` on a new thread, and yield its database."""
+async def open_source(open_file: Callable[[], PageFile]) -> AsyncIterator[Source]:
+    """Call `open_file` on a new thread, and yield its database."""
     thread = ThreadPoolExecutor(1)
-    opening = thread.submit(open_dump)
+    opening = thread.submit(open_file)
     try:
-        yield Source(await asyncio.wrap_future(opening), thread, progress or Progress())
+        yield Source(await asyncio.wrap_future(opening), thread)
     finally:
         # After a cancellation the thread may still be busy, and the event loop must not wait for it.
         thread.submit(lambda: opening.result().close())
@@ -80,85 +72,235 @@ async def open_backup(file: Path, name: str) -> AsyncIterator[tuple[Manifest, So
     """Verify the database `name` in the backup `file`, and yield it with the manifest. Raises Refused."""
     manifests = []
 
-    def open_dump() -> Dump:
+    def open_file() -> PageFile:
         try:
             # Delete the directory while the file is open, so that nothing is left behind if the process is killed.
             with archive.scratch_folder() as folder:
-                manifest, files = archive.unpack(file, Path(folder), only=name, skims=True)
+                manifest, paths = archive.unpack(file, Path(folder), only=name, skims=True)
                 manifests.append(manifest)
-                if name not in files:
-                    raise BadArchive(f"{file} has no database {name}; it contains {', '.join(files)}")
-                if not files[name].stat().st_size:
+                if name not in paths:
+                    raise BadArchive(f"{file} has no database {name}; it contains {', '.join(paths)}")
+                if not paths[name].stat().st_size:
                     raise BadArchive(f"the database {name} is empty in {file}: choose another backup")
-                archive.check_database(name, files[name])
-                return Dump(files[name])
+                archive.check_database(name, paths[name])
+                for warning in reindexing.for_members(name, sqlite_files.compact(name, paths[name])):
+                    log.warning("%s: %s", name, warning)
+                return PageFile(paths[name])
         except BadArchive as error:
             raise errors.Refused(str(error)) from error
         except OSError as error:
             raise errors.Refused(f"{file} cannot be unpacked: {error.strerror or error}") from error
 
-    async with open_source(open_dump) as source:
+    async with open_source(open_file) as source:
         yield manifests[0], source
 
 
-class _Target:
-    """A connection to the new database that follows the leader."""
+async def require_support(connector: Connector) -> None:
+    """Raise Refused if the leader cannot load pages."""
+    await is_empty(connector, CONTROLLER)
 
-    def __init__(self, connector: Connector, name: str, incarnation: str | None) -> None:
-        self._connector = connector
+
+async def is_empty(connector: Connector, name: str) -> bool:
+    """Return whether the database is empty. Raises Refused if the leader cannot load pages."""
+    deadline = asyncio.get_running_loop().time() + _RETRY_SECONDS
+
+    async def attempt() -> bool:
+        with contextlib.closing(Target(connector, name)) as target:
+            await target.connect()
+            return await target.is_empty()
+
+    return await retry.Retries(deadline, retry_on=_RETRYABLE).run(attempt)
+
+
+class Load:
+    """One attempt to load the database `name`, while it has this incarnation. Its methods raise DbAccessorError.
+
+    The database must be empty, unless `old_copy` is given. Its former content is then saved in that file, if it has
+    any. Without an `incarnation`, the load accepts the one that it finds first.
+    """
+
+    def __init__(
+        self,
+        connector: Connector,
+        name: str,
+        incarnation: str | None = None,
+        *,
+        old_copy: Path | None = None,
+        progress: Progress | None = None,
+    ) -> None:
+        self._target = Target(connector, name)
         self._name = name
         self._incarnation = incarnation
-        self._connection: Connection | None = None
+        self._old_copy = old_copy
+        self._progress = progress or Progress()
+        self._tokens: list[int] = []  # Those that the database has had during this load, the present one last.
+        self._has_staged_pages = False
 
-    def close(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
+    async def run(self, source: Source) -> None:
+        with contextlib.closing(self._target):
+            may_stage = await self._transact(self._target.is_empty)
+            if may_stage and await source.call(PageFile.count_pages) > STEP_PAGES:
+                await self._stage_and_switch(source)
+            else:
+                await self._replace(source, self._old_copy)
 
-    async def apply(self, step: Step, count: int) -> None:
-        """Commit `step`, which follows `count` earlier steps, exactly once."""
-        deadline = asyncio.get_running_loop().time() + _STEP_SECONDS
-        await retry.Retries(deadline, retry_on=_RETRYABLE).run(self._attempt, step, count, deadline)
+    async def discard(self) -> None:
+        """Free the pages that a failed `run` has staged. Raises Refused if the database is no longer empty."""
+        if self._has_staged_pages:
+            with contextlib.closing(self._target):
+                async with open_source(PageFile.empty) as empty:
+                    await self._replace(empty)
 
-    async def _attempt(self, step: Step, count: int, deadline: float) -> None:
+    async def _replace(self, source: Source, old_copy: Path | None = None) -> None:
+        """Replace all pages in one transaction."""
+        token = secrets.randbits(63)
+
+        async def replace() -> None:
+            if old_copy is None:
+                await self._require_empty()
+            page_count = await source.call(PageFile.adopt, await self._read_identity(token))
+            await self._require_room(page_count)
+            if old_copy is not None and not await self._target.is_empty():
+                await self._save(old_copy)
+            await self._switch(source, page_file.split(range(1, page_count + 1), STEP_PAGES))
+
+        await self._transact_once(replace, token)
+
+    async def _stage_and_switch(self, source: Source) -> None:
+        # An empty database may have any number of free pages, for example those of an interrupted import.
+        async with open_source(PageFile.empty) as empty:
+            await self._replace(empty)
+            used_pages = await empty.call(PageFile.count_pages)
+        self._has_staged_pages = True
+        token = secrets.randbits(63)
+        # Later marks are lost, but while the database is empty, their transactions have changed no rows.
+        identity = await self._transact(functools.partial(self._read_identity, token))
+        page_count = await source.call(PageFile.adopt, identity)
+        steps = [
+            pages[max(0, used_pages + 1 - pages.start) :]
+            for pages in page_file.split(range(1, page_count + 1), STEP_PAGES)
+            if pages[-1] > used_pages
+        ]
+        for pages in steps:
+            self._progress.set("loading", pages.start * PAGE_BYTES, page_count * PAGE_BYTES)
+            await self._transact(functools.partial(self._stage, pages, await source.call(PageFile.read, pages)))
+
+        async def switch() -> None:
+            await self._require_empty()
+            if await self._target.count_pages() < page_count:
+                raise self._outdated_leader()
+            await self._switch(source, [range(1, used_pages + 1), *(pages[:1] for pages in steps)])
+
+        await self._transact_once(switch, token)
+
+    async def _stage(self, pages: range, content: bytes) -> None:
+        """Append the pages to the free list, unless an earlier attempt has. The first one becomes their trunk."""
+        await self._require_empty()
+        page_count = await self._target.count_pages()
+        if page_count < pages.start - 1:
+            raise self._outdated_leader()
+        if page_count < pages[-1]:
+            first_page, trunk = sqlite_header.add_free_pages(await self._target.read(range(1, 2)), pages)
+            await self._target.write(pages.start, trunk + content[PAGE_BYTES:])
+            await self._target.write(1, first_page)
+
+    async def _switch(self, source: Source, missing: Iterable[range]) -> None:
+        """Write the missing pages, and raise Refused unless the database then equals the file."""
+        self._progress.set("verifying the database")
+        for pages in missing:
+            await self._target.write(pages.start, await source.call(PageFile.read, pages))
+        digest = await self._target.finish(await source.call(PageFile.count_pages))
+        if digest != await source.call(PageFile.digest):
+            raise errors.Refused(
+                f"the leader's copy of {self._name} differs from the file, so it was not used: stop any program that"
+                " writes to this database, and try again"
+            )
+
+    async def _save(self, path: Path) -> None:
+        """Write the database to a file. It has every commit, because this transaction holds the write lock."""
+        page_count = await self._target.count_pages()
         try:
-            connection = await self._connect(deadline)
-            await connection.execute("BEGIN IMMEDIATE", deadline_seconds=retry.left(deadline))
-            committed, incarnation = await self._read_fence(connection, deadline)
-            if self._incarnation not in (None, incarnation):
-                raise errors.Refused(f"another import or a program has taken over the database {self._name}")
-            if committed == count:
-                await _send(connection, step, deadline)
-            elif committed != count + 1:  # A former leader may not know yet that it was replaced.
-                raise errors.NotReady(f"{self._name} has committed {committed} loading steps, expected {count}")
-            await connection.execute("COMMIT", deadline_seconds=retry.left(deadline))
-        except errors.DbAccessorError:
-            self.close()
-            raise
+            path.parent.mkdir(mode=0o700, exist_ok=True)
+            files.sync(path.parent.parent)
+            if shutil.disk_usage(path.parent).free < (needed_bytes := page_count * PAGE_BYTES + free_space.MIN_BYTES):
+                raise errors.Refused(
+                    f"saving the old content of {self._name} needs {needed_bytes >> 20} MiB in {path.parent}: free up"
+                    " space there"
+                )
+            with work_folder.inside(path.parent) as folder, files.replacing(path, temporary=folder / path.name) as file:
+                for pages in page_file.split(range(1, page_count + 1), REQUEST_PAGES):
+                    self._progress.set("saving the old content", pages.start * PAGE_BYTES, page_count * PAGE_BYTES)
+                    file.write(await self._target.read(pages))
+        except OSError as error:
+            raise errors.Refused(f"the old content of {self._name} cannot be saved in {path}: {error}") from error
 
-    async def _read_fence(self, connection: Connection, deadline: float) -> tuple[int, str]:
-        """Return the number of committed steps, and the incarnation."""
-        try:
-            result = await connection.query(_STEP_COUNT_QUERY, deadline_seconds=retry.left(deadline))
-        except errors.Refused as error:
-            if "no such table" in str(error):
-                raise errors.Refused(f"loading {self._name} was cancelled, or the database was deleted") from error
-            raise
-        count, incarnation = result.one()
-        return count, incarnation
+    async def _read_identity(self, token: int) -> Identity:
+        assert self._incarnation is not None
+        return Identity(self._incarnation, token, await self._target.dump_marks())
 
-    async def _connect(self, deadline: float) -> Connection:
-        if self._connection is None:
-            self._connection = await self._connector.to_leader(deadline=deadline)
-            await self._connection.prepare(self._name, writes=True, deadline_seconds=retry.left(deadline))
-            await self._connection.set_foreign_keys(False, deadline_seconds=retry.left(deadline))
-        return self._connection
+    async def _require_empty(self) -> None:
+        if not await self._target.is_empty():
+            raise errors.Refused(
+                f"a program has written to the database {self._name}, so it was not replaced: stop that program, and"
+                " add --replace"
+            )
 
+    async def _require_room(self, page_count: int) -> None:
+        max_bytes = int(_USABLE_SHARE * await self._target.read_transaction_limit())
+        if (size := page_count * PAGE_BYTES) > max_bytes:
+            option = f"--database {self._name}"
+            raise errors.Refused(
+                f"the new content of {self._name} has {size / 2**20:.0f} MiB, but a replacement is one transaction,"
+                f" which allows {max_bytes >> 20} MiB: stop the database's programs, save it with `dbaccessor export"
+                f" {option}`, run `dbaccessor drop-database`, and import the file again"
+            )
 
-async def _send(connection: Connection, step: Step, deadline: float) -> None:
-    for sql in (_COUNT_STEP, *step.statements):
-        await connection.execute(sql, deadline_seconds=retry.left(deadline))
-    if step.request:
-        async with connection.conversation(retry.left(deadline), changes=False):
-            connection.send(step.request)
-            connection.expect(await connection.receive(), wire.Result, changes=False)
+    def _outdated_leader(self) -> errors.NotReady:
+        return errors.NotReady(f"the leader lacks committed pages of {self._name}, and may have been replaced")
+
+    async def _transact_once(self, step: Callable[[], Awaitable[None]], token: int) -> None:
+        """Commit `step`, which stores `token`, exactly once. A second commit would erase the writes that follow it."""
+
+        async def attempt(identity: Identity) -> None:
+            if identity.token != token:
+                self._check_token(identity.token)
+                await step()
+
+        await self._retry(attempt)
+        self._tokens.append(token)
+
+    async def _transact[T](self, step: Callable[[], Awaitable[T]]) -> T:
+        """Commit the idempotent `step`."""
+
+        async def attempt(identity: Identity) -> T:
+            self._check_token(identity.token)
+            return await step()
+
+        return await self._retry(attempt)
+
+    def _check_token(self, token: int) -> None:
+        self._tokens = self._tokens or [token]
+        if token not in self._tokens:
+            raise errors.Refused(f"another import has taken over the database {self._name}")
+        if token != self._tokens[-1]:
+            raise self._outdated_leader()
+
+    async def _retry[T](self, step: Callable[[Identity], Awaitable[T]]) -> T:
+        """Run `step` in a transaction, and again after a transient error."""
+        deadline = asyncio.get_running_loop().time() + _RETRY_SECONDS
+
+        async def attempt() -> T:
+            try:
+                await self._target.connect()
+                identity = await self._target.lock()
+                self._incarnation = self._incarnation or identity.incarnation
+                if identity.incarnation != self._incarnation:
+                    raise errors.Refused(f"another import or a program has taken over the database {self._name}")
+                result = await step(identity)
+                await self._target.commit()
+            except errors.DbAccessorError:
+                self._target.close()
+                raise
+            return result
+
+        return await retry.Retries(deadline, retry_on=_RETRYABLE).run(attempt)

@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from dbaccessor import errors
 from dbaccessor.backup import archive, member_sqlite
@@ -17,16 +17,22 @@ from dbaccessor.dqlite import native, udf_loader
 from dbaccessor.sql import computed_indexes
 from dbaccessor.sql.computed_indexes import Index
 
+_SORT_KIB: Final = 64 << 10
+_ALL_INDEXES: Final = (
+    'SELECT t.name, i.name, i."unique", NULL FROM sqlite_schema AS t, pragma_index_list(t.name) AS i'
+    " WHERE t.type = 'table' AND t.rootpage"
+)
+
 
 def for_import(path: Path) -> list[str]:
-    """Rebuild the indexes with the engine's SQLite. Return a description of each failure.
+    """Rebuild all indexes with the engine's SQLite. Return a description of each failure.
 
-    That includes the indexes with a built-in collation, which the file's program may have replaced.
+    The file's program may have replaced a built-in collation, and no page check finds an index that lacks a row.
     """
     with member_sqlite.connect(path) as database:
-        for collation in ("NOCASE", "RTRIM"):
-            database.query(f"REINDEX {collation}")
-        return _rebuild(database.query)
+        database.query("PRAGMA synchronous = OFF")  # The file is temporary.
+        database.query(f"PRAGMA cache_size = {-_SORT_KIB}")
+        return _rebuild(database.query, query=_ALL_INDEXES)
 
 
 def for_members(name: str, path: Path) -> list[str]:
@@ -48,10 +54,12 @@ def for_python(path: Path) -> list[str]:
 
 
 def _rebuild(
-    run: Callable[[str], Iterable[Any]], handle_failure: Callable[[Index, sqlite3.Error], str] = Index.describe_failure
+    run: Callable[[str], Iterable[Any]],
+    handle_failure: Callable[[Index, sqlite3.Error], str] = Index.describe_failure,
+    query: str = computed_indexes.QUERY,
 ) -> list[str]:
     try:
-        indexes = [Index(*row) for row in run(computed_indexes.QUERY)]
+        indexes = [Index(*row) for row in run(query)]
     except sqlite3.Error as error:
         return [f"the indexes cannot be listed ({error})"]
     failures = []

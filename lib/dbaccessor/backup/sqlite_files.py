@@ -16,6 +16,7 @@ import msgspec
 from dbaccessor import errors
 from dbaccessor.backup import archive, member_sqlite, reindexing, source_file, sqlite_header
 from dbaccessor.backup.archive import Entry, Manifest
+from dbaccessor.backup.page_file import PageFile
 from dbaccessor.client.aio.namespaces import CREATE_FENCE, FENCE
 from dbaccessor.client.aio.schema import LEDGER_TABLES
 from dbaccessor.dqlite.workarounds import size_limits
@@ -32,11 +33,7 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
     backup = folder / "import.tar"
     with _refusing(source):
         source_file.copy(source, copy)
-        _refuse_missing_features(copy)
-        _vacuum(name, copy)
-        _check_and_adapt(copy)
-        if failures := reindexing.for_import(copy):
-            raise errors.Refused(f"with the members' SQLite, {', and '.join(failures)}: correct the rows or the index")
+        _prepare(name, copy)
     size = copy.stat().st_size
     with copy.open("rb") as content, backup.open("wb") as out:
         entry = Entry(name=name, size=size, sha256=hashlib.file_digest(content, "sha256").hexdigest())
@@ -48,18 +45,14 @@ def to_backup(source: Path, name: str, manifest: Manifest, folder: Path) -> Path
     return backup
 
 
-def to_loadable(source: Path, folder: Path) -> Path:
-    """Write a verified copy of `source` into `folder`, for `sql_dump`, and return it. Raises Refused or OSError."""
+def to_loadable(source: Path, folder: Path) -> PageFile:
+    """Write a verified copy of `source` into `folder`, and open it for `loading`. Raises Refused or OSError."""
     copy = folder / "import.sqlite"
     with _refusing(source):
         _refuse_oversized(source)
         source_file.copy(source, copy)
-        _refuse_missing_features(copy)
-        _refuse_oversized(copy)  # The source's write-ahead log may have added pages.
-        with closing(sqlite3.connect(copy, isolation_level=None)) as database:
-            _refuse_unloadable(database)
-        _check_and_adapt(copy)
-    return copy
+        _prepare(source.name, copy)
+        return PageFile(copy)
 
 
 @contextmanager
@@ -72,10 +65,27 @@ def _refusing(source: Path) -> Iterator[None]:
         raise errors.Refused(f"{source} cannot be imported: {archive.explained(error)}") from error
 
 
-def _check_and_adapt(path: Path) -> None:
+def _prepare(name: str, path: Path) -> None:
+    """Turn the copy of an imported file into a node's database."""
+    _refuse_missing_features(path)  # This comes first, because it limits the memory for parsing the schema.
     with closing(sqlite3.connect(path, isolation_level=None)) as database:
         _refuse_empty(database)
+        # VACUUM could turn damage into a valid file that lacks rows.
+        if damage := page_check.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0]):
+            raise errors.Refused(f"it is damaged: {damage}")
+    if not (_has_node_layout(path) and _is_large_and_dense(path)):
+        _vacuum(name, path)
+    with closing(sqlite3.connect(path, isolation_level=None)) as database:
+        database.execute("PRAGMA synchronous = OFF")  # The file is temporary.
         _adapt(database)
+    if failures := reindexing.for_import(path):
+        raise errors.Refused(f"with the members' SQLite, {', and '.join(failures)}: correct the rows or the index")
+
+
+def _has_node_layout(path: Path) -> bool:
+    with closing(archive.open_database(path)) as database:
+        layout = database.execute("SELECT * FROM pragma_page_size, pragma_auto_vacuum").fetchone()
+    return bool(layout == (archive.PAGE_BYTES, 0))
 
 
 def _refuse_missing_features(path: Path) -> None:
@@ -89,17 +99,6 @@ def _refuse_missing_features(path: Path) -> None:
 def _refuse_oversized(path: Path) -> None:
     if (size := source_file.live_bytes(path)) > (limit := size_limits.MAX_DATABASE_BYTES):
         raise errors.Refused(f"it has {size >> 20} MiB, and the limit is {limit >> 20} MiB: VACUUM it, or {_OFFLINE}")
-
-
-def _refuse_unloadable(database: sqlite3.Connection) -> None:
-    """Raise Refused if loading the file's rows into a new database would fail, or give a different database."""
-    (encoding,) = database.execute("PRAGMA encoding").fetchone()
-    if encoding != "UTF-8":
-        raise errors.Refused(
-            f"a running cluster would convert its {encoding} text, which changes its order: {_OFFLINE}"
-        )
-    if damage := page_check.damage(lambda sql: (database.execute(sql).fetchone() or (None,))[0]):
-        raise errors.Refused(f"it is damaged: {damage}")
 
 
 def _refuse_empty(database: sqlite3.Connection) -> None:

@@ -104,7 +104,9 @@ def _execute(options: argparse.Namespace) -> int:
         case "restore":
             standard_output.print_lines(restores.restore(directory, options.file, _target(options)))
         case _:
-            summary = imports.import_file(directory, options.file, options.database, options.cluster, _target(options))
+            summary = imports.import_file(
+                directory, options.file, options.database, options.cluster, _target(options), replace=options.replace
+            )
             standard_output.print_lines(summary)
     return 0
 

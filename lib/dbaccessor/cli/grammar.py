@@ -104,14 +104,16 @@ def make_parser() -> argparse.ArgumentParser:
     timeline.add_argument("--from", dest="start", metavar="TIME", help="the start of the period; default: the oldest")
     timeline.add_argument("--to", dest="end", metavar="TIME", help="the end of the period; default: now")
     text = (
-        "Import a SQLite file. If the member is running, add the file as a new database, without changing any other. To"
-        " start a new cluster from the file, pass --member. To replace all data, stop every member and pass"
-        " --put-aside."
+        "Import a SQLite file. If the member is running, load the file into a new or empty database, without changing"
+        " any other. To start a new cluster from the file, pass --member. To replace all data, stop every member and"
+        " pass --put-aside."
     )
     import_command = add("import", text, "the SQLite file")
     text = "Give up an unfinished import into a running cluster. This deletes what it has loaded, and frees the name."
     cancel_import = add("cancel-import", text)
     _add_member_commands(add)
+    text = "replace the database's content while the cluster runs; the old content is saved in replaced/"
+    import_command.add_argument("--replace", action="store_true", help=text)
     import_command.add_argument("--cluster", help="for a new directory: the cluster's name, if it is not the default")
     restore.add_argument(
         "--new-cluster",

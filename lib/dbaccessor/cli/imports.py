@@ -1,12 +1,14 @@
 """The `dbaccessor import` and `cancel-import` commands.
 
-An import adds a database to a running cluster, or replaces a stopped one's data.
+An import adds or replaces one database of a running cluster, or replaces all data of a stopped one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import datetime
+import secrets
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,9 +16,9 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.backup import file_kinds, importing, loading, pipes, progress, sqlite_files, work_folder
+from dbaccessor.backup.page_file import PageFile
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import force_new_cluster
-from dbaccessor.backup.sql_dump import Dump
 from dbaccessor.cli import backups, interrupts, restores
 from dbaccessor.client import retry
 from dbaccessor.client.aio import namespaces
@@ -28,22 +30,29 @@ from dbaccessor.standalone.program import creation
 from dbaccessor.state import directory_lock, reading
 
 _LEADER_SECONDS: Final = 10.0
-_REPEAT: Final = "repeat the command, which is safe even if the import has completed"
+_REPLACED: Final = "replaced"
 
 
-def import_file(directory: Path, file: Path, database: str, cluster: str | None, target: restores.Target) -> list[str]:
+def import_file(
+    directory: Path, file: Path, database: str, cluster: str | None, target: restores.Target, *, replace: bool
+) -> list[str]:
     """Import the file and return a summary. Only the options decide whether existing data may be replaced."""
     namespaces.check_name(database)
     _check_file(file)
-    wants_to_replace = cluster or target != restores.Target(member=None, put_aside=False, force=False)
-    if not wants_to_replace and force_new_cluster.configuration_of(directory):
+    is_offline = cluster or target != restores.Target(member=None, put_aside=False, force=False)
+    if not is_offline and force_new_cluster.configuration_of(directory):
         if directory_lock.is_owned(directory):
-            return [_add(directory, file, database)]
+            return _import_online(directory, file, database, replace=replace)
         if any((directory / reading.DATA).glob("*")):
             raise errors.Refused(
-                f"{directory} already contains data, and its member is not running: to add the file as a new database,"
+                f"{directory} already contains data, and its member is not running: to add or replace one database,"
                 " start the member; to replace all databases, stop every member and add --put-aside"
             )
+    if replace:
+        raise errors.Refused(
+            "--replace replaces one database of a running cluster: specify the directory of a running member, and no"
+            " other option except --database"
+        )
     return restores.replace_with_file(directory, file, database, cluster, target)
 
 
@@ -71,23 +80,39 @@ def _check_file(file: Path) -> None:
         raise errors.Refused(f"{file} {problem}")
 
 
-def _add(directory: Path, file: Path, database: str) -> str:
-    interrupts.describe(lambda: f"to import {database}, {_REPEAT}")
+def _import_online(directory: Path, file: Path, database: str, *, replace: bool) -> list[str]:
+    now = datetime.datetime.now(datetime.UTC)
+    # The random part keeps a second replacement in the same second from overwriting the first one's file.
+    old_copy = directory / _REPLACED / f"{database}-{now:%Y%m%dT%H%M%SZ}-{secrets.token_hex(2)}.sqlite"
+
+    def advise() -> str:
+        if old_copy.exists():
+            return f"{database} has either its old content or the new, and the old content is saved in {old_copy}"
+        return f"to import {database}, repeat the command, which is safe even if the import has completed"
+
+    interrupts.describe(advise)
     try:
         with interrupts.including_sigterm(), progress.on_terminal("waiting for the leader") as indicator:
-            asyncio.run(_load(directory, file, database, indicator))
+            asyncio.run(_load(directory, file, database, old_copy if replace else None, indicator))
     except (*errors.LATER, errors.Indefinite) as error:
-        raise errors.NotReady(f"the import of {database} did not finish: {error}; {_REPEAT}") from error
-    except errors.ConstraintFailed as error:
-        raise errors.Refused(f"{file} cannot be imported: {error}: correct the rows or the constraint") from error
-    return f"added {file} to the running cluster as the database {database}"
+        raise errors.NotReady(f"the import of {database} did not finish: {error}; {advise()}") from error
+    except errors.Refused as error:
+        if old_copy.exists():
+            raise errors.Refused(f"{error}; the old content is saved in {old_copy}") from error
+        raise
+    if old_copy.exists():
+        return [
+            f"replaced the database {database} with {file}",
+            f"its old content is saved in {old_copy}: to go back, import that file, and otherwise delete it",
+        ]
+    return [f"added {file} to the running cluster as the database {database}"]
 
 
-async def _load(directory: Path, file: Path, database: str, indicator: Progress) -> None:
-    def open_dump() -> Dump:
+async def _load(directory: Path, file: Path, database: str, old_copy: Path | None, indicator: Progress) -> None:
+    def open_file() -> PageFile:
         # Delete the directory while the file is open, so that nothing is left behind if the process is killed later.
         with work_folder.inside(directory) as folder:
-            return Dump(sqlite_files.to_loadable(file, folder))
+            return sqlite_files.to_loadable(file, folder)
 
     connector = backups.make_connector(directory)
     configuration = force_new_cluster.configuration_of(directory)
@@ -96,10 +121,10 @@ async def _load(directory: Path, file: Path, database: str, indicator: Progress)
     members = len(configuration.db_bind_addresses)
     await retry.Retries(deadline).run(creation.require_voters, connector, members, deadline)
     with _open_databases(connector) as databases:
-        attempt = importing.Import(databases, database)
+        attempt = importing.Import(databases, database, old_copy=old_copy, progress=indicator)
         await attempt.check()
         indicator.set("checking the file")
-        async with loading.open_source(open_dump, indicator) as source:
+        async with loading.open_source(open_file) as source:
             await attempt.run(source)
 
 

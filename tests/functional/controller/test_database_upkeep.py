@@ -18,10 +18,9 @@ from controller.domain import application_databases, database_upkeep
 from controller.node import Databases
 from controller.unit.database_records import Change, Record
 from dbaccessor import errors
-from dbaccessor.backup import archive, sql_dump, sqlite_files
+from dbaccessor.backup import archive, loading, sqlite_files
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import encode_query
-from dbaccessor.dqlite.protocol.connection import Connection
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.epoch import Epoch
 from dbaccessor.state.reading import DATA
@@ -64,9 +63,9 @@ async def record_of(databases, name):
     return next((record for record in await application_databases.records(databases) if record.name == name), None)
 
 
-@pytest.mark.parametrize("late_index_bytes", [0, 1 << 30], ids=["indexes first", "indexes last"])
-def test_a_restored_database_equals_the_backups(cluster, tmp_path, monkeypatch, late_index_bytes):
-    monkeypatch.setattr(sql_dump, "_MAX_LATE_INDEX_BYTES", late_index_bytes)
+@pytest.mark.parametrize("step_pages", [10, 1000], ids=["staged", "one transaction"])
+def test_a_restored_database_equals_the_backups(cluster, tmp_path, monkeypatch, step_pages):
+    monkeypatch.setattr(loading, "STEP_PAGES", step_pages)
     backup = backup_of(tmp_path, EVERYTHING)
 
     async def play(accessor, databases):
@@ -165,27 +164,6 @@ def test_a_restore_changes_no_existing_database(cluster, tmp_path):
                 await database_upkeep.restore(databases, file, database, name)
         assert await application_databases.records(databases) == before
         assert await databases.database("app-shop").scalar("SELECT age FROM item") == "new"
-
-    on_one_node(cluster, play)
-
-
-def test_a_step_whose_answer_is_lost_takes_effect_once(cluster, tmp_path, monkeypatch):
-    backup = backup_of(tmp_path, COUNTED.format(rows=3000))
-    real = Connection.execute
-    commits = itertools.count()
-
-    async def execute(connection, sql, *words, **named):
-        is_lost = sql == "COMMIT" and not connection.foreign_keys and next(commits) % 3
-        if is_lost != 1:
-            result = await real(connection, sql, *words, **named)
-        if is_lost:
-            raise errors.Indefinite("leadership lost")
-        return result
-
-    async def play(_, databases):
-        monkeypatch.setattr(Connection, "execute", execute)
-        await database_upkeep.restore(databases, backup, "app-shop", NEW)
-        assert await databases.database(NEW).scalar("SELECT count(*) FROM item") == 3000
 
     on_one_node(cluster, play)
 
@@ -346,16 +324,16 @@ def test_a_restore_outlasts_the_leader_and_a_drop_frees_the_memory_of_every_memb
     def post(target, **document):
         return cluster.request(here, "POST", target, 600, document)[1]
 
-    def size():
-        return cluster.request(here, "GET", "/databases/sizes", 30)[1].get(NEW, 0)
+    def count_pages():
+        return post("/sql", namespace=NEW, sql="PRAGMA page_count").get("rows", [[0]])[0][0]
 
     cluster.wait(lambda: "records" in cluster.request(here, "GET", "/databases/records", 30)[1], "the workers run")
     empty_mib = min(resident_mib(cluster.pid(n)) for n in range(3))
     with writing(post), ThreadPoolExecutor(1) as thread:
         restoring = thread.submit(post, "/databases/restore", file=backup, database="app-shop", name=NEW)
-        cluster.wait(lambda: size() > 1 << 20, "the restore has begun")
+        cluster.wait(lambda: count_pages() > 256, "the restore has begun")
         cluster.kill(leader)
-        assert not restoring.done()
+        assert not restoring.done() or mib == 20, "only a small restore may outrun this test"
         cluster.start(leader)
         record = restoring.result()
         assert record.get("state") == "ready", record

@@ -12,7 +12,7 @@ import operator
 import sqlite3
 import weakref
 from collections.abc import Callable, Generator
-from ctypes import POINTER, c_char, c_char_p, c_size_t, c_void_p
+from ctypes import POINTER, c_char, c_char_p, c_int64, c_size_t, c_void_p
 from typing import Any, Final
 
 from dbaccessor import errors
@@ -64,6 +64,15 @@ def limit_thread_memory(size_bytes: int) -> None:
     engine = load()
     assert engine is not None
     engine.dbaccessor_limit_thread_memory(ctypes.c_int64(size_bytes))
+
+
+def digest_pages(digest: int, pages: range, content: bytes) -> int:
+    """Continue a digest over these pages of 4 KiB, as the leader does (engine/src/page_copy.c)."""
+    engine = load()
+    assert engine is not None
+    assert len(content) == 4096 * len(pages)
+    prototype = ctypes.CFUNCTYPE(c_int64, c_int64, c_int64, c_int64, c_char_p)
+    return int(prototype(("dbaccessor_digest_pages", engine))(digest, pages.start, len(pages), content))
 
 
 class EngineSqlite:

@@ -2,7 +2,7 @@
 
 On startup, and when a follower installs a snapshot, libdqlite would run `PRAGMA quick_check` on each database. It
 treats any reported problem as corruption, even a time-dependent CHECK constraint that no longer holds. No member could
-then restart.
+then restart. The leader also runs this check before it commits an import's pages (engine/src/page_copy.c).
 
 Versions: seen with 1.18.7
 Test: tests/functional/dbaccessor/dqlite/test_snapshot_check.py
@@ -27,6 +27,7 @@ _CORRUPT = 11
 _ROW = 100
 _DONE = 101
 _READWRITE: Final = 2
+_OVERLAY: Final = b"dbaccessor-overlay"  # The VFS that shows a transaction before its commit.
 
 
 class _Failed(Exception):
@@ -62,7 +63,10 @@ class Check:
             code = error.code if error.code in (_BUSY, _NOMEM) else _CORRUPT
         if problem is None:
             return 0
-        log.error("cannot load database %s from the snapshot: %s", name.decode(errors="replace"), problem)
+        if vfs == _OVERLAY:
+            log.warning("refused the pages of an import: %s", problem)
+        else:
+            log.error("cannot load database %s from the snapshot: %s", name.decode(errors="replace"), problem)
         return code
 
     def _damage(self, name: bytes, vfs: bytes) -> str | None:
@@ -70,6 +74,8 @@ class Check:
         try:
             if code := self._open(name, byref(db), _READWRITE, vfs):
                 raise _Failed(code, self._message(db))
+            if vfs == _OVERLAY:
+                self._run(db, "PRAGMA journal_mode = MEMORY")
             self._run(db, size_limits.UNLIMITED_PRAGMA)
             return page_check.damage(lambda sql: self._run(db, sql))
         finally:

@@ -1,42 +1,30 @@
 """Importing a SQLite file into a running cluster: exact, all or nothing, and never over existing data."""
 
 import asyncio
-import contextlib
 import itertools
 import os
-import sqlite3
-import subprocess
-import sys
 import time
 
 import pytest
 
 import dbaccessor
-from clusters import served_members
+from clusters import imports, served_members
 from clusters.embedded import on_one
+from clusters.imports import ITEMS, SUMMARY, add, kill_while_loading, wait_for_commits, write
 from clusters.interrupted_commits import after_commit, is_interrupted
 from clusters.loopback import Cluster
 from dbaccessor import dbapi, errors
 from dbaccessor.backup import archive, importing, loading, removed_databases, sqlite_files
-from dbaccessor.backup.sql_dump import Dump
 from dbaccessor.cli import entry_point
 from dbaccessor.client.aio import namespaces, schema
-from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.epoch import Epoch
 from dbaccessor.standalone.program import clusters, creation
 from message_facts import has_facts, with_facts
 from samples import foreign_indexes, loaded_content
-from system import engine_sqlite3
 
 ADDRESS = f"127.81.{os.getpid() % 250}.2"
 
-ITEMS = """
-PRAGMA user_version = 7;
-CREATE TABLE item (n UNIQUE, content);
-WITH RECURSIVE c(n) AS (VALUES (1) UNION ALL SELECT n + 1 FROM c LIMIT {rows})
-INSERT INTO item SELECT n, randomblob(1000) FROM c;
-"""
 # Virtual tables that need their shadow tables, a view or another virtual table in order to be dropped.
 VIRTUAL = """
 CREATE VIEW numbers AS SELECT n FROM item;
@@ -47,16 +35,14 @@ CREATE VIRTUAL TABLE over_words USING fts4(content=words);
 INSERT INTO words VALUES ('quick fox');
 INSERT INTO boxes VALUES (1, 2, 3);
 """
-SUMMARY = "SELECT count(*), (SELECT * FROM pragma_user_version) FROM item"
 MANIFEST = archive.Manifest(
     made="", version="0", dqlite_version="", controller_id="0", cluster_uuid="c", epoch=Epoch(0, "")
 )
 
 
-def write(path, script, module=sqlite3):
-    with contextlib.closing(module.connect(path)) as database:
-        database.executescript(script)
-    return path
+@pytest.fixture(autouse=True)
+def _short_steps(monkeypatch):
+    monkeypatch.setattr(loading, "STEP_PAGES", imports.SHORT_STEP_PAGES)
 
 
 @pytest.fixture
@@ -64,20 +50,6 @@ def on_one_node(tmp_path):
     """Return a function that calls `play(accessor, databases)` on a single member."""
     with Cluster(tmp_path, block=122) as cluster:
         yield lambda play: on_one(cluster, lambda accessor: play(accessor, accessor._running.databases))
-
-
-async def add(databases, file, name="new", *, is_killed=False):
-    attempt = importing.Import(databases, name)
-    if is_killed:
-        attempt._abandon = lambda: asyncio.sleep(0)
-    async with loading.open_source(lambda: Dump(file)) as source:
-        await attempt.run(source)
-
-
-async def wait_for_commits(databases, name):
-    """A write waits for the commit that was on its way."""
-    for database in ("controller", name):
-        await databases.unlisted(database).run(lambda tx: tx.query("SELECT 1"))
 
 
 async def saved_names(accessor, file):
@@ -95,7 +67,8 @@ def test_command_adds_an_exact_copy_to_a_running_member_and_never_overwrites(tmp
     with served_members.ready_member(tmp_path / "data", ADDRESS):
         assert run("import", file, "--database", "shop")[0] == 0
 
-        for name, detail in (("shop", "earlier import"), ("main", "--database")):
+        assert run("sql", "--write", "CREATE TABLE mine (n)")[0] == 0
+        for name, detail in (("shop", "earlier import"), ("main", "--replace")):
             status, said = run("import", other, "--database", name)
             assert (status, has_facts(said, name, "exists", detail)) == (1, True)
         assert run("import", other, "--database", "fresh", "--put-aside")[0] == 1
@@ -118,26 +91,6 @@ def test_indexes_are_computed_by_the_members(on_one_node, tmp_path):
     on_one_node(play)
 
 
-def test_content_can_be_dropped_after_every_step(on_one_node, tmp_path, monkeypatch):
-    real = loading._Target.apply
-
-    async def drop_and_roll_back(tx):
-        await schema.empty(tx)
-        raise LookupError
-
-    async def play(_, databases):
-        async def apply(target, step, count):
-            await real(target, step, count)
-            databases.forget("new")  # A new connection has to open each virtual table again.
-            with pytest.raises(LookupError):
-                await databases.unlisted("new").run(drop_and_roll_back, foreign_keys=False)
-
-        monkeypatch.setattr(loading._Target, "apply", apply)
-        await add(databases, write(tmp_path / "source", ITEMS.format(rows=1) + VIRTUAL))
-
-    on_one_node(play)
-
-
 @pytest.mark.parametrize("more", ["", pytest.param(VIRTUAL, marks=pytest.mark.long)], ids=["plain", "virtual tables"])
 def test_import_killed_at_any_commit_shows_all_or_nothing_and_can_be_repeated(on_one_node, tmp_path, more):
     file = write(tmp_path / "source", ITEMS.format(rows=1500) + more)
@@ -151,7 +104,7 @@ def test_import_killed_at_any_commit_shows_all_or_nothing_and_can_be_repeated(on
                 with pytest.raises(errors.NoDatabase):
                     await databases.database(name).scalar(SUMMARY)
                 assert name not in await saved_names(accessor, tmp_path / f"{name}.tar")
-                if await databases.unlisted(name).scalar("SELECT count(*) FROM sqlite_schema"):
+                if await databases.unlisted(name).run(namespaces.read_incarnation, read_only=True):
                     with pytest.raises(errors.NotReady, match=with_facts("import", name, "repeat", "cancel-import")):
                         await databases.create(name)
                 databases.forget(name)  # A new connection has to open each virtual table again.
@@ -185,20 +138,6 @@ def test_cancelled_import_leaves_everything_or_a_free_name(on_one_node, tmp_path
     on_one_node(play)
 
 
-async def kill_while_loading(databases, file):
-    real = loading._Target.apply
-
-    async def apply(target, step, count):
-        await real(target, step, count)
-        if step.rows:
-            raise asyncio.CancelledError
-
-    with pytest.MonkeyPatch.context() as patch, pytest.raises(asyncio.CancelledError):
-        patch.setattr(loading._Target, "apply", apply)
-        await add(databases, file, is_killed=True)
-    assert await databases.unlisted("new").scalar("SELECT count(*) FROM item")
-
-
 def test_deletion_gives_up_a_killed_import_even_if_it_is_interrupted(on_one_node, tmp_path):
     file = write(tmp_path / "source", ITEMS.format(rows=3000))
 
@@ -208,7 +147,7 @@ def test_deletion_gives_up_a_killed_import_even_if_it_is_interrupted(on_one_node
             if not await is_interrupted(databases.delete("new"), number):
                 break
             await wait_for_commits(databases, "new")
-            if await databases.unlisted("new").run(namespaces.has_user_objects, read_only=True):
+            if await databases.unlisted("new").run(namespaces.read_incarnation, read_only=True):
                 with pytest.raises(errors.NotReady, match="import"):
                     await databases.create("new")
         assert await databases.unlisted("new").scalar("PRAGMA page_count") == 1
@@ -217,7 +156,7 @@ def test_deletion_gives_up_a_killed_import_even_if_it_is_interrupted(on_one_node
     on_one_node(play)
 
 
-@pytest.mark.parametrize("call", range(2, 11))
+@pytest.mark.parametrize("call", range(4, 15))
 def test_a_running_import_that_is_cancelled_leaves_no_rows(on_one_node, tmp_path, monkeypatch, call):
     file = write(tmp_path / "source", ITEMS.format(rows=1500))
 
@@ -232,7 +171,7 @@ def test_a_running_import_that_is_cancelled_leaves_no_rows(on_one_node, tmp_path
 
             return changed
 
-        monkeypatch.setattr(loading._Target, "apply", cancelled_first(loading._Target.apply))
+        monkeypatch.setattr(loading.Load, "_retry", cancelled_first(loading.Load._retry))
         monkeypatch.setattr(importing.Import, "_run", cancelled_first(importing.Import._run))
         with pytest.raises(errors.Refused, match="cancelled"):
             await add(databases, file)
@@ -252,7 +191,6 @@ def test_no_program_starts_on_content_that_cannot_be_removed(on_one_node, tmp_pa
             await creation.attempt(databases.connector, databases, "new", 1, asyncio.get_running_loop().time() + 30)
 
         await kill_while_loading(databases, file)
-        assert await databases.unlisted("new").scalar("PRAGMA user_version") == 0
         monkeypatch.setattr(schema, "empty", refuse)
         with pytest.raises(errors.Refused, match="vtable"):
             await add(databases, file)
@@ -343,7 +281,7 @@ def test_the_later_of_two_imports_wins_whole(on_one_node, tmp_path, monkeypatch,
             return call
 
         after_commit(monkeypatch, commit, pending.append)
-        monkeypatch.setattr(loading._Target, "apply", overtaken(loading._Target.apply))
+        monkeypatch.setattr(loading.Load, "_retry", overtaken(loading.Load._retry))
         monkeypatch.setattr(importing.Import, "_run", overtaken(importing.Import._run))
         with pytest.raises(errors.Refused):
             await add(databases, files[0])
@@ -365,102 +303,41 @@ def test_tables_in_an_unlisted_database_are_kept(on_one_node, tmp_path):
     on_one_node(play)
 
 
-def test_a_row_that_cannot_be_loaded_fails_the_import_instead_of_being_dropped(on_one_node, tmp_path, monkeypatch):
-    table = "CREATE TABLE t (a, b AS (round(a)) UNIQUE ON CONFLICT IGNORE)"
-    files = {
-        "UNIQUE": foreign_indexes.write(tmp_path / "twice", table),
-        'a row of "t"': write(tmp_path / "large", "CREATE TABLE t AS SELECT zeroblob(3000000) AS a"),
-    }
-    monkeypatch.setattr(wire, "MAX_BODY_BYTES", 2 << 20)
+def test_rows_that_violate_a_rebuilt_index_are_refused(tmp_path):
+    file = foreign_indexes.write(tmp_path / "twice", "CREATE TABLE t (a, b AS (round(a)) UNIQUE ON CONFLICT IGNORE)")
+
+    with pytest.raises(errors.Refused, match="UNIQUE"):
+        imports.open_file(file)
+
+
+def test_index_that_lacks_a_row_is_rebuilt(on_one_node, tmp_path):
+    script = """
+        CREATE TABLE t (a); INSERT INTO t VALUES (1), (2); CREATE INDEX i ON t (a) WHERE a = 1;
+        PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = 'CREATE INDEX i ON t (a)' WHERE name = 'i'
+    """
 
     async def play(_, databases):
-        for reason, file in files.items():
-            with pytest.raises(errors.Refused, match=reason):
-                await add(databases, file)
-        assert await databases.names() == ("controller",)
+        await add(databases, write(tmp_path / "source", script))
+        assert await databases.database("new").scalar("SELECT count(*) FROM t INDEXED BY i WHERE a = 2") == 1
 
     on_one_node(play)
 
 
-def retyped(old, new, value):
-    """Return a script that changes the type of the column t.b without converting its value."""
-    return (
-        f"CREATE TABLE t (b {old}); INSERT INTO t VALUES ({value}); PRAGMA writable_schema = ON;"
-        f" UPDATE sqlite_schema SET sql = 'CREATE TABLE t (b {new})'"
-    )
+def test_damaged_file_is_refused(tmp_path):
+    file = write(tmp_path / "source", ITEMS.format(rows=100))
+    with file.open("r+b") as content:
+        content.seek(10 * archive.PAGE_BYTES)
+        content.write(bytes(8))
 
-
-@pytest.mark.parametrize(
-    "script",
-    [
-        retyped("TEXT", "INTEGER", "'007'"),
-        retyped("TEXT", "REAL", "'1.50'"),
-        retyped("", "VARCHAR(9)", "5"),
-        retyped("", "DECIMAL", "1.0"),
-        "CREATE TABLE t (a, v AS (a), b /* AS */ GENERATED ALWAYS AS (round(a)) STORED)",
-        "CREATE TABLE t (a, b TEXT AS (iif(round(a) = 1, 'x', 'X')) STORED COLLATE NOCASE)",
-    ],
-)
-def test_a_value_that_would_change_is_refused(tmp_path, script):
-    file = (foreign_indexes.write if "round" in script else write)(tmp_path / "source", script)
-
-    with pytest.raises(errors.Refused, match=with_facts("exact", "t.b", "--put-aside")):
-        Dump(file)
-
-
-def test_index_that_spells_its_table_in_another_case_is_copied(tmp_path):
-    index = "CREATE UNIQUE INDEX i ON item (n)"
-    respell = "PRAGMA writable_schema = ON; UPDATE sqlite_schema SET tbl_name = 'ITEM' WHERE name = 'i'"
-
-    with contextlib.closing(Dump(write(tmp_path / "source", f"CREATE TABLE item (n); {index}; {respell}"))) as dump:
-        assert index in [sql for step in dump.steps() for sql in step.statements]
-
-
-def test_values_that_would_not_change_are_accepted(tmp_path):
-    types = ("", "TEXT", "INT", "REAL", "BLOB", "DATETIME", "FLOATING POINT")
-    template = "c{0} {1}, g{0} {1} AS (CAST(c0 AS TEXT)) STORED, h{0} {1} AS (c0) STORED"
-    columns = [template.format(number, kind) for number, kind in enumerate(types)]
-    values = ("NULL", "1", "1.0", "1.5", "'007'", "'1x'", "''", "x'31'", "9e999", "(1 << 63) * 1.0", "(1 << 62) + 1")
-    rows = ", ".join(f"({', '.join([value] * len(types))})" for value in values)
-    script = f"CREATE TABLE t ({', '.join(columns)}); INSERT INTO t VALUES {rows}"
-
-    # Recent versions of SQLite convert a REAL to text with more digits than the members do.
-    Dump(write(tmp_path / "source", script, engine_sqlite3.load())).close()
+    with pytest.raises(errors.Refused, match="damaged"):
+        imports.open_file(file)
 
 
 def test_a_virtual_table_that_could_never_be_dropped_is_refused(tmp_path):
     file = write(tmp_path / "source", "CREATE VIRTUAL TABLE words USING fts5(a); DELETE FROM words_config")
 
     with pytest.raises(errors.Refused, match="cannot be read"):
-        Dump(file)
-
-
-@pytest.mark.parametrize(
-    ("script", "sequences"),
-    [("DELETE FROM sqlite_sequence", []), ("DROP TABLE t; INSERT INTO sqlite_sequence VALUES ('t', 3)", [("t", 3)])],
-    ids=["emptied", "left over"],
-)
-def test_sequences_are_copied_as_they_are(on_one_node, tmp_path, script, sequences):
-    counted = "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (5)"
-
-    async def play(_, databases):
-        await add(databases, write(tmp_path / "source", f"{counted}; {script}"))
-        assert list((await databases.database("new").read("SELECT * FROM sqlite_sequence")).rows) == sequences
-        await databases.database("new").run(schema.empty, foreign_keys=False)
-        assert await databases.database("new").scalar("SELECT count(*) FROM sqlite_sequence") == 0
-
-    on_one_node(play)
-
-
-def test_text_with_nul_in_a_backup_is_loaded_whole(on_one_node, tmp_path):
-    file = write(tmp_path / "source", "CREATE TABLE t (a, b); INSERT INTO t VALUES ('x', 1), ('a' || char(0), x'62')")
-
-    async def play(_, databases):
-        await add(databases, file)
-        rows = await databases.database("new").read("SELECT typeof(a), hex(a), typeof(b) FROM t")
-        assert list(rows.rows) == [("text", "78", "integer"), ("text", "6100", "blob")]
-
-    on_one_node(play)
+        imports.open_file(file)
 
 
 @pytest.mark.parametrize(
@@ -472,55 +349,4 @@ def test_a_file_that_would_not_arrive_as_it_is_is_refused(tmp_path, monkeypatch,
     monkeypatch.setattr(size_limits, "MAX_DATABASE_BYTES", 1 << 20)
 
     with pytest.raises(errors.Refused, match=with_facts(reason, "--put-aside")):
-        sqlite_files.to_loadable(write(tmp_path / "source", script), tmp_path)
-
-
-@pytest.mark.long
-@pytest.mark.timeout(600)
-def test_import_survives_kills_of_the_command_and_the_leader_while_a_writer_continues(tmp_path):
-    file = write(tmp_path / "source", ITEMS.format(rows=60_000))
-    with served_members.Served(tmp_path) as members, contextlib.ExitStack() as stack:
-        stack.callback(dbaccessor.close_all)
-        leader = members.leader()
-        writer = dbaccessor.connect(**members.outside, autocommit=True, wait_seconds=60)
-        writer.execute("CREATE TABLE beat (n)")
-        beats = itertools.count()
-
-        def start_import(megabytes):
-            """Start the command, and keep writing until the members have stored this much more."""
-            directory = tmp_path / str((leader + 1) % 3)
-            words = [sys.executable, "-m", "dbaccessor", "import", directory, file, "--database", "new"]
-            goal = stored_bytes(directory) + (megabytes << 20)
-            command = stack.enter_context(subprocess.Popen(words))
-            stack.callback(command.kill)
-            write_until(lambda: stored_bytes(directory) > goal or command.poll() is not None)
-            assert command.poll() is None
-            return command
-
-        def write_until(is_done):
-            deadline = time.monotonic() + 240
-            while not is_done():
-                assert time.monotonic() < deadline
-                writer.execute("INSERT INTO beat VALUES (?)", (next(beats),))
-
-        start_import(20).kill()
-        with pytest.raises(dbapi.Error, match="no database"):
-            dbaccessor.connect(**members.outside, database="new").execute(SUMMARY)
-        command = start_import(20)
-        members.kill(leader)
-        write_until(lambda: command.poll() is not None)
-
-        assert command.returncode == 0
-        assert writer.execute("SELECT count(*) FROM beat").scalar() == next(beats)
-        query = "SELECT rowid, * FROM item"
-        with contextlib.closing(sqlite3.connect(file)) as source:
-            rows = dbaccessor.connect(**members.outside, database="new").execute(query)
-            assert [tuple(row) for row in rows] == source.execute(query).fetchall()
-
-
-def stored_bytes(directory):
-    total = 0
-    for segment in (directory / "dqlite").glob("0*-0*"):
-        with contextlib.suppress(FileNotFoundError):
-            total += segment.stat().st_size
-    return total
+        imports.open_file(write(tmp_path / "source", script))

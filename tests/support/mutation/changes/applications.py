@@ -128,21 +128,6 @@ CHANGES = (
         _UPKEEP + "test_a_restore_changes_no_existing_database",
     ),
     Change(
-        "a restore repeats a step that is committed",
-        "dbaccessor.backup.loading:_Target.apply",
-        """
-async def changed(self, step, count):
-    deadline = asyncio.get_running_loop().time() + _STEP_SECONDS
-
-    async def attempt():
-        connection = await self._connect(deadline)
-        await self._attempt(step, (await connection.query(_STEP_COUNT_QUERY)).one()[0], deadline)
-
-    await retry.Retries(deadline, retry_on=_RETRYABLE).run(attempt)
-""",
-        _UPKEEP + "test_a_step_whose_answer_is_lost_takes_effect_once",
-    ),
-    Change(
         "an application can get a database whose restore was interrupted",
         "controller.unit.database_records:Record.is_whole",
         "property(lambda self: self.state not in ('dropping', 'dropped'))",

@@ -3,12 +3,13 @@
 from mutation.change import Change
 
 _ONLINE = "tests/functional/dbaccessor/backup/test_importing.py::"
+_LOADING = "tests/functional/dbaccessor/backup/test_loading.py::"
 
 CHANGES = (
     Change(
         "an import overwrites an existing database",
-        "dbaccessor.backup.importing:Import._require_unlisted",
-        "lambda self, tx: asyncio.sleep(0)",
+        "dbaccessor.backup.page_requests:Target.is_empty",
+        "lambda self: asyncio.sleep(0, True)",
         f"{_ONLINE}test_command_adds_an_exact_copy_to_a_running_member_and_never_overwrites",
     ),
     Change(
@@ -33,25 +34,47 @@ async def changed(tx, name):
         f"{_ONLINE}test_deletion_gives_up_a_killed_import_even_if_it_is_interrupted",
     ),
     Change(
-        "an import commits an empty shadow table",
-        "dbaccessor.backup.sql_dump:Dump._row_steps",
-        """
-def changed(self, table, late_indexes=0):
-    yield Step((f"DELETE FROM {quoted(table)}",))
-    yield from original(self, table, late_indexes)
-""",
-        f"{_ONLINE}test_content_can_be_dropped_after_every_step",
+        "an import overwrites the tables that a program has just created",
+        "dbaccessor.backup.loading:Load._require_empty",
+        "lambda self: asyncio.sleep(0)",
+        f"{_LOADING}test_table_that_a_program_creates_during_the_import_is_kept",
     ),
     Change(
-        "an import changes the values of a generated column",
-        "dbaccessor.backup.changed_values:find",
-        "lambda database: None",
-        f"{_ONLINE}test_a_value_that_would_change_is_refused",
+        "a replacement does not save the old content",
+        "dbaccessor.backup.loading:Load._save",
+        "lambda self, path: asyncio.sleep(0)",
+        f"{_LOADING}test_database_is_kept_if_its_old_content_cannot_be_saved",
+    ),
+    Change(
+        "a replacement whose response was lost is repeated, and erases later writes",
+        "dbaccessor.backup.loading:Load._transact_once",
+        """
+async def changed(self, step, token):
+    await self._retry(lambda _: step())
+    self._tokens.append(token)
+""",
+        f"{_LOADING}test_step_whose_response_is_lost_takes_effect_once",
+    ),
+    Change(
+        "an import ignores the leader's digest",
+        "dbaccessor.backup.loading:Load._switch",
+        """
+async def changed(self, source, missing):
+    with contextlib.suppress(errors.Refused):
+        await original(self, source, missing)
+""",
+        f"{_LOADING}test_staged_page_that_was_overwritten_is_detected_and_the_pages_are_freed",
+    ),
+    Change(
+        "the leader commits pages without checking them",
+        "dbaccessor.dqlite.workarounds.snapshot_check:Check.result_code",
+        "lambda self, name, vfs: 0",
+        f"{_LOADING}test_leader_commits_no_pages_that_would_damage_a_database",
     ),
     Change(
         "an import keeps the index entries that another SQLite computed",
         "dbaccessor.backup.reindexing:_rebuild",
-        "lambda *_: []",
+        "lambda *_, **__: []",
         "tests/unit/dbaccessor/backup/test_reindexing.py"
         "::test_import_and_restore_rebuild_an_index_that_another_sqlite_computed",
     ),

@@ -139,7 +139,7 @@ def test_import_refuses_a_damaged_page(tmp_path):
         file.seek(awkward_content.PAGE)
         file.write(b"\xff")
 
-    with pytest.raises(errors.Refused, match="cannot be imported.*malformed"):
+    with pytest.raises(errors.Refused, match="cannot be imported.*damaged"):
         sqlite_files.to_backup(source, "main", MANIFEST, tmp_path)
 
 
