@@ -16,6 +16,7 @@
 #define RUNAWAY (SQLITE_IOERR | 100 << 8)
 #define READER_ENDED (SQLITE_IOERR | 101 << 8)
 /* As in lib/dbaccessor/dqlite/protocol/wire.py. */
+#define FOLLOWS_LOCK 3
 #define REFRESHES 5
 
 /* A lease of the default duration only just survives this delay. See docs/how-to/sizing.md. */
@@ -100,6 +101,19 @@ static bool refresh_schema(struct exec *exec)
 	return true;
 }
 
+/* A client sends a transaction's first statement before it knows whether BEGIN has succeeded. Return false if it has not,
+ * because the statement would then commit by itself. */
+static bool has_expected_lock(struct exec *exec)
+{
+	const struct conn *conn = CONTAINER_OF(exec->data, struct conn, gateway);
+
+	if (conn->request.extra == FOLLOWS_LOCK && sqlite3_txn_state(exec->leader->conn, "main") != SQLITE_TXN_WRITE) {
+		exec->status = RAFT_BUSY;
+		return false;
+	}
+	return true;
+}
+
 /* This runs in the thread pool. */
 static int run_within_budget(struct raft_io_async_work *work)
 {
@@ -112,7 +126,7 @@ static int run_within_budget(struct raft_io_async_work *work)
 	client->has_lost_transaction &= !is_in_transaction;
 	bool relies_on_transaction = is_in_transaction || client->has_lost_transaction;
 	budget_enter(client->account, db, &exec->leader->aborting);
-	int result = refresh_schema(exec) ? client->work(work) : SQLITE_ERROR;
+	int result = has_expected_lock(exec) && refresh_schema(exec) ? client->work(work) : SQLITE_ERROR;
 	budget_suspend();
 	if (client->account->refusal != NOT_REFUSED) {
 		/* SQLite may have undone all, a part or nothing, and may report another error, or none. */

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.sql import statements
 from dbaccessor.sql.statements import Statement
+
+# A transaction takes the write lock at its first statement. This one stands in for the program's BEGIN IMMEDIATE.
+TAKE_LOCK: Final = statements.read("SELECT 1 AS takes_lock")
 
 
 @dataclass(frozen=True, kw_only=True)

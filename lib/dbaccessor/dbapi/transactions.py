@@ -9,7 +9,7 @@ from typing import Final, Protocol, runtime_checkable
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
-from dbaccessor.client.transaction_state import Policy, TransactionState, savepoints_after
+from dbaccessor.client.transaction_state import TAKE_LOCK, Policy, TransactionState, savepoints_after
 from dbaccessor.dbapi import built_ins, case_sensitive_like, pragmas, temporary_names
 from dbaccessor.dbapi.counters import Counters
 from dbaccessor.dbapi.exceptions import NotSupportedError
@@ -127,7 +127,7 @@ class Transactions:
         """Begin a transaction, and wait for the write lock. Raises Refused if one is open."""
         if self._session.transaction.is_open:
             self._session.begin()  # The session refuses this.
-        self._begin_with(statements.read("SELECT 1"), ())
+        self._begin_with(TAKE_LOCK, ())
 
     def lock_at_next_statement(self) -> None:
         """Make the next statement in the open transaction take the write lock, even a query. Sends nothing."""

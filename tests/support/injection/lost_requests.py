@@ -11,10 +11,13 @@ MARK = b"INSERT INTO schema_commit_mark"
 
 @pytest.fixture
 def lose(monkeypatch):
-    """Drop the next request that contains `text`, or only its response, and then call `then`. Return the requests."""
+    """Drop the next request that contains `text`, or only its response, and then call `then`. Return the requests.
 
-    def arrange(text, *, arrives, then=lambda connection: None, times=1):
-        lost, doomed = [], set()
+    With `answers`, that many responses to the requests that were sent together arrive first.
+    """
+
+    def arrange(text, *, arrives, then=lambda connection: None, times=1, answers=0):
+        lost, doomed, answered = [], set(), []
         for driver in (SyncConnection, Connection):
 
             def send(connection, data, send=driver.send):
@@ -27,6 +30,9 @@ def lose(monkeypatch):
             async def receive(connection, receive=driver.receive):
                 if connection not in doomed:
                     return await receive(connection)
+                if len(answered) < answers:
+                    answered.append(await receive(connection))
+                    return answered[-1]
                 if arrives:
                     await receive(connection)
                 connection.close()

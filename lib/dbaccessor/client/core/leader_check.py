@@ -82,6 +82,9 @@ class LeaderCheck[P: Poll]:
     async def ask_voters(self, connection: BaseConnection, members: tuple[Member, ...], deadline: float) -> None:
         raise NotImplementedError
 
+    def close_poll(self) -> None:
+        """Give up on the answers to the latest poll, unless they have been collected."""
+
     def _remember(self, leader: str, voters: frozenset[str]) -> None:
         """Record a confirmed leader."""
 
@@ -96,10 +99,14 @@ class LeaderCheck[P: Poll]:
         wait_seconds: float,
         *,
         in_transaction: bool = False,
+        begun_round: P | None = None,
     ) -> Result | errors.Refused:
-        """Return the confirmed outcome of a statement. An error like "no such table" can come from stale data too."""
-        round_ = self.start_voter_poll(connection)
-        on_sent = round_.begin if round_ is not None else lambda: None
+        """Return the confirmed outcome of a statement. An error like "no such table" can come from stale data too.
+
+        `begun_round` is the poll for a statement that was sent ahead.
+        """
+        round_ = begun_round or self.start_voter_poll(connection)
+        on_sent = round_.begin if round_ is not None and begun_round is None else lambda: None
         outcome, members = await connection.answer_as_leader(
             call, on_sent, in_transaction=in_transaction, deadline_seconds=self.seconds_left(deadline)
         )

@@ -14,7 +14,9 @@ from dbaccessor import errors
 from dbaccessor.client import stalls
 from dbaccessor.client.core import journal, marking, sharing
 from dbaccessor.client.core.journal import Journal, Outcome
+from dbaccessor.client.core.leader_check import Poll
 from dbaccessor.client.core.route import Route
+from dbaccessor.client.transaction_state import TAKE_LOCK
 from dbaccessor.dqlite.protocol import group, series, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
@@ -43,6 +45,9 @@ class ReplayableTransaction[C: BaseConnection]:
         self.connection: C | None = None
         self.replays = replays
         self.has_skipped_mark = False  # Whether the statement in `commit_shared` changed nothing.
+        self.first_call: Call | None = None
+        """The call for `run_first`, if the next `begin` may already send it."""
+        self._poll: Poll | None = None  # It confirms that call.
         self._route = route
         self._leader_check = route.leader_check
         self.read_only = read_only
@@ -107,7 +112,12 @@ class ReplayableTransaction[C: BaseConnection]:
         """Run and confirm the first statement. After a Refused, the caller must check that the transaction is open."""
         self._record_statement_kind(call)
         outcome = await self._leader_check.run(
-            connection, call, self._route.statement_deadline(), wait_seconds, in_transaction=True
+            connection,
+            call,
+            self._route.statement_deadline(),
+            wait_seconds,
+            in_transaction=True,
+            begun_round=self._poll,
         )
         self._journal.add(call, outcome)
         return outcome
@@ -215,6 +225,7 @@ class ReplayableTransaction[C: BaseConnection]:
 
     def release(self, *, close: bool = False) -> None:
         """Release the connection. Pass `close` unless its transaction has ended."""
+        self._close_poll()
         connection = self.connection
         self.connection = None
         if connection is not None:
@@ -226,8 +237,8 @@ class ReplayableTransaction[C: BaseConnection]:
         self._wrote |= call.statement.kind is Kind.WRITE
         self._close_on_release |= call.statement.temporary
         if self.connection is not None and call.statement.kind is not Kind.SAVEPOINT:
-            self._latest_sql = call.sql
-            self.connection.slow_log.note_latest(call.sql)
+            self._latest_sql = "BEGIN IMMEDIATE" if call.sql == TAKE_LOCK.sql else call.sql
+            self.connection.slow_log.note_latest(self._latest_sql)
 
     async def _begin(self, deadline: float) -> C:
         connection = await self._route.acquire(deadline)
@@ -239,6 +250,7 @@ class ReplayableTransaction[C: BaseConnection]:
                 await self._lock(connection, deadline)
                 connection.slow_log.begin_transaction(self._latest_sql)
         except BaseException as error:
+            self._close_poll()
             if not (isinstance(error, errors.NotReady) and error.code & 0xFF == errors.BUSY):
                 connection.close()
             self._route.release(connection)
@@ -249,12 +261,27 @@ class ReplayableTransaction[C: BaseConnection]:
             if isinstance(error, errors.Indefinite):
                 raise errors.NotReady(f"nothing was committed: {error}", code=error.code) from error
             raise
+        finally:
+            self.first_call = None  # A retry may be rejected many times, and a replay begins with another call.
         self.connection = connection
         self._route.keep_alive(connection)
         return connection
 
     async def _lock(self, connection: C, deadline: float) -> None:
+        call = self.first_call
+        if call is not None and connection.can_send_ahead(call):
+            await marking.read_anchor(self._route, connection, deadline)
+            if connection.anchor is not None:
+                self._poll = poll = self._leader_check.start_voter_poll(connection)
+                sent = poll.begin if poll is not None else lambda: None
+                await connection.lock_and_send(call, sent, deadline_seconds=self._leader_check.seconds_left(deadline))
+                return
         await marking.lock(self._route, connection, deadline)
+
+    def _close_poll(self) -> None:
+        if self._poll is not None:
+            self._leader_check.close_poll()
+            self._poll = None
 
     async def _apply_settings(self, connection: C, deadline: float) -> None:
         await connection.reset_settings(deadline_seconds=self._leader_check.seconds_left(deadline))

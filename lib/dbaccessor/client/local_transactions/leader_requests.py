@@ -35,7 +35,7 @@ def ask_for_grant(*, with_time: bool) -> bytes:
     """Return the query that follows BEGIN IMMEDIATE in the same round trip."""
     leaders_time = f"{TIME_FUNCTION}()" if with_time else "NULL"
     sql = f"SELECT {GRANT_FUNCTION}(), {leaders_time}"
-    return wire.encode(wire.Request(wire.RequestType.QUERY_SQL, (0, sql), header_flag=wire.ASKS_FOR_GRANT))
+    return wire.encode(wire.Request(wire.RequestType.QUERY_SQL, (0, sql), header_flag=wire.FOLLOWS_LOCK))
 
 
 class Grant(NamedTuple):

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
 from dbaccessor.client.local_reads.reader import LOCAL_VERBS
@@ -11,12 +9,10 @@ from dbaccessor.client.local_reads.session import LocalReadSession
 from dbaccessor.client.local_transactions.overlays import Overlays
 from dbaccessor.client.local_transactions.transaction import QueryWithDefinitions, ReplicaTransaction
 from dbaccessor.client.sync.session import Limits
+from dbaccessor.client.transaction_state import TAKE_LOCK
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import statements
 from dbaccessor.sql.statements import Statement
 from dbaccessor.sql.values import Value
-
-_TAKE_LOCK: Final = statements.read("SELECT 1")
 
 
 class LocalTransactionSession(LocalReadSession):
@@ -39,7 +35,7 @@ class LocalTransactionSession(LocalReadSession):
             raise errors.NotLocal("a deferred transaction reads from the leader until its first write")
         self._overlays.has_called_functions = True
         if transaction.replayable is None:
-            self.run(_TAKE_LOCK, ())
+            self.run(TAKE_LOCK, ())
         replayable = transaction.replayable
         assert isinstance(replayable, ReplicaTransaction)
         if replayable.has_missed_replica:

@@ -79,7 +79,7 @@ class SyncConnection(BaseConnection):
         leader no longer interprets silence as a busy program.
         """
         with self._heartbeat_lock:
-            if self.is_reserved or not self.usable:
+            if self.is_reserved or self.sent_ahead or not self.usable:
                 return
             if time.monotonic() - self.used_at > idle_limit_seconds:
                 self.close()

@@ -154,6 +154,7 @@ class SyncLeaderCheck(leader_check.LeaderCheck[Poll]):
         return time.monotonic()
 
     def start_voter_poll(self, connection: BaseConnection) -> Poll:
+        self.close_poll()
         self._poll = self._voters.poll(connection, self._shared.known)
         return self._poll
 
@@ -171,9 +172,15 @@ class SyncLeaderCheck(leader_check.LeaderCheck[Poll]):
         wait_seconds: float,
         *,
         in_transaction: bool = False,
+        begun_round: Poll | None = None,
     ) -> Result | errors.Refused:
         try:
-            return await super().run(connection, call, deadline, wait_seconds, in_transaction=in_transaction)
+            return await super().run(
+                connection, call, deadline, wait_seconds, in_transaction=in_transaction, begun_round=begun_round
+            )
         finally:
-            if self._poll is not None:
-                self._poll.close()
+            self.close_poll()
+
+    def close_poll(self) -> None:
+        if self._poll is not None:
+            self._poll.close()

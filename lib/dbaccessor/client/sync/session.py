@@ -316,6 +316,7 @@ class Session:
     def _run_first(self, transaction: SyncTransaction, call: Call) -> Outcome:
         """Take the write lock, and run the statement. The transaction has begun once the outcome is confirmed."""
         replayable = self._make_replayable()
+        replayable.first_call = call
         outcome = run_blocking(Writer(self._route, self.foreign_keys, self.lock_seconds).begin_with(replayable, call))
         transaction.failure = _INTERRUPTED
         transaction.replayable = replayable

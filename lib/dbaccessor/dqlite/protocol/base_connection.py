@@ -151,6 +151,28 @@ class BaseConnection(WireConnection):
                 self.close()  # The caller would otherwise keep a connection that may have the lock.
                 raise
 
+    def can_send_ahead(self, call: Call) -> bool:
+        return self.protocol > 0 and not call.statement.wants_own_rowid
+
+    async def lock_and_send(self, call: Call, sent: Callable[[], None], *, deadline_seconds: float) -> None:
+        """Take the write lock, and send the first statement with that request. Call `answer_as_leader` next.
+
+        `sent` is called as soon as the requests have been sent. If this fails, the statement has had no effect.
+        """
+        self._knows_schema = False
+        self.previous_rowid.forget_schema()
+        async with self.conversation(deadline_seconds, changes=True):
+            self.sent_ahead = pipeline.LIST_MEMBERS + call.request
+            self.send(pipeline.LOCK + pipeline.LIST_MEMBERS + wire.with_header_flag(call.request, wire.FOLLOWS_LOCK))
+            sent()
+            lock_response = await self.receive()
+            if isinstance(lock_response, wire.Failure):
+                for _ in range(3 if call.statement.returning else 2):
+                    await self.receive()
+                self.sent_ahead = b""
+            self.expect(lock_response, wire.Result, changes=True)
+            self._knows_schema = True
+
     async def query_around_rollback(self, query: bytes, deadline_seconds: float) -> tuple[Value, Value]:
         """Roll back a read transaction, and return a short query's value from before and after, in one round trip."""
         self._knows_schema = False

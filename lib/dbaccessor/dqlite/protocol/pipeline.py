@@ -43,7 +43,7 @@ LOCK: Final = wire.encode(wire.Request(wire.RequestType.EXEC_SQL, (0, LOCK_SQL),
 # Unlike BEGIN, a savepoint also works within a transaction.
 HOLD: Final = _requests("SAVEPOINT one_schema", REFRESH_SQL)
 RELEASE: Final = _requests("RELEASE one_schema")[0]
-_MEMBERS = wire.encode(MEMBERS)
+LIST_MEMBERS: Final = wire.encode(MEMBERS)
 
 
 async def run_between(
@@ -68,8 +68,8 @@ async def run_between(
     # The types query comes last. If it failed and ended the transaction, a write after it would autocommit.
     types_query = encode_query(result_columns.TYPES_QUERY, (call.sql,)) if call.statement.wants_types else b""
     # The node lists the members first, and then runs the query, which fails if the node has stepped down.
-    connection.send(
-        (b"" if sent is None else _MEMBERS) + b"".join(before) + rowid_query + request + types_query + after
+    connection.send_statement(
+        (b"" if sent is None else LIST_MEMBERS) + b"".join(before) + rowid_query + request + types_query + after
     )
     members: tuple[Member, ...] = ()
     if sent is not None:

@@ -47,7 +47,7 @@ class PendingResponses:
         self.holds_lock = False
         self.busy_limit_seconds = _BUSY_LIMIT_SECONDS
         self.has_just_begun = False  # Whether the node's latest bytes completed the response to a BEGIN.
-        self.asks_for_grant = False  # Whether a query with the mark ASKS_FOR_GRANT has followed the latest BEGIN.
+        self.has_sent_ahead = False  # Whether a request with the mark FOLLOWS_LOCK has followed the latest BEGIN.
         self._held_lock = False  # The value of `holds_lock` before the latest COMMIT or ROLLBACK.
         self._asked_at = self._active_at
         self._transaction = Activity.IDLE
@@ -84,7 +84,7 @@ class PendingResponses:
             if not mark:
                 if len(data) == len(_BEGIN) and data == _BEGIN and self._transaction is Activity.IDLE:
                     self._beginning = Activity.READING
-                    self.asks_for_grant = False
+                    self.has_sent_ahead = False
             elif mark == wire.UNLOCKS:
                 self._lock_requested_at = None
                 self._held_lock = self.holds_lock
@@ -93,11 +93,11 @@ class PendingResponses:
                 self._transaction = Activity.ENDING
             elif mark == wire.LOCKS:
                 self._beginning = Activity.WRITING
-                self.asks_for_grant = False
+                self.has_sent_ahead = False
                 if self._lock_requested_at is None:
                     self._lock_requested_at = self._active_at
-            elif mark == wire.ASKS_FOR_GRANT:
-                self.asks_for_grant = True
+            elif mark == wire.FOLLOWS_LOCK:
+                self.has_sent_ahead = True
             elif mark == wire.SHARES:
                 self._share_requested_at = self._active_at
             elif mark & wire.BUSY_LIMIT:
@@ -113,7 +113,7 @@ class PendingResponses:
                 self._share_requested_at = None
             if self._beginning is not None:
                 if kind != _FAILURE:
-                    is_waiting = not self._count or self.asks_for_grant
+                    is_waiting = not self._count or self.has_sent_ahead
                     self.has_just_begun = self._transaction is Activity.IDLE and is_waiting
                     self.holds_lock = self._beginning is Activity.WRITING
                     self._transaction = self._beginning

@@ -41,8 +41,9 @@ _MAX_SHORT_PARAMETERS = 255
 # releases its database's write lock.
 LOCKS: Final = 1
 UNLOCKS: Final = 2
-# Marks the query after LOCKS that fetches the leader's state, so that the client can run a transaction on its replica.
-ASKS_FOR_GRANT: Final = 3
+# Marks a request that is sent together with LOCKS: the transaction's first statement, or the query for a grant. The
+# engine fails it unless the lock was granted.
+FOLLOWS_LOCK: Final = 3
 SHARES: Final = 4  # The request waits for the lock, and has released it when it is answered.
 REFRESHES: Final = 5  # The engine loads the current schema before it compiles this query.
 # If this bit is set, the lower bits give the number of seconds that a busy program may stay idle in a transaction.

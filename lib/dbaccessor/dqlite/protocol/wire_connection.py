@@ -40,6 +40,7 @@ class WireConnection:
         self.answered_at = 0.0  # The `time.monotonic` time at which a request was last answered in full.
         self.has_timed_out = False  # Whether the connection was closed because a request timed out.
         self.querying = False  # Whether the node may still have to send parts of a response.
+        self.sent_ahead = b""  # The requests of the next statement, if they were sent together with BEGIN.
         self.asked_at = 0.0  # When the current request began.
         self.led_at = 0.0  # The last time at which the node is known to have been the leader.
         self.slow_log = SlowLog()
@@ -88,6 +89,13 @@ class WireConnection:
         Set `changes` if the request may commit something, and `is_statement` if it runs a caller's SQL.
         """
         return _Conversation(self, changes, deadline_seconds, is_statement)
+
+    def send_statement(self, data: bytes) -> None:
+        """Send a statement's requests, except for those that were sent ahead."""
+        if not data.startswith(self.sent_ahead):
+            raise wire.ProtocolError("another statement was sent ahead")
+        self.send(data[len(self.sent_ahead) :])
+        self.sent_ahead = b""
 
     async def ask[R: wire.Response](
         self, request: wire.Request, expected: type[R], deadline_seconds: float | None, *, changes: bool = False
@@ -169,6 +177,8 @@ class _Conversation(NamedTuple):
     is_statement: bool
 
     async def __aenter__(self) -> None:
+        if self.connection.sent_ahead and not self.is_statement:  # This would get that statement's response.
+            self.connection.close()
         if self.changes or self.is_statement:
             await self.connection.update_session(self.deadline_seconds)
         await self.connection.reserve(self.changes, self.deadline_seconds)
@@ -207,6 +217,6 @@ class _Conversation(NamedTuple):
         if self.is_statement and self.connection.has_timed_out and self.connection.is_statement_too_slow():
             return error_class(self.connection.explain(error), code=errors.NOT_RESENT)
         translated = error_class(self.connection.explain(error))
-        if self.is_statement and not self.connection.has_timed_out:
+        if (self.is_statement or self.connection.sent_ahead) and not self.connection.has_timed_out:
             translated.connection_loss = errors.ConnectionLoss(self.connection.answered_at, time.monotonic())
         return translated

@@ -101,12 +101,12 @@ class Pump:
     def resume(self) -> None:
         """Send the client the response to its BEGIN, if it was held back.
 
-        A client that asked for a grant would continue without another request, and so would not notice that the node is
-        no longer the leader. Its connection is closed instead, and it starts again.
+        A client that has already sent its next request would continue with the response, and not notice that the node
+        is no longer the leader. Its connection is closed instead, and it starts again.
         """
         if not self._held_response or self.pending_responses is None:
             return
-        if self.pending_responses.asks_for_grant:
+        if self.pending_responses.has_sent_ahead:
             self._end(inside=False)
             return
         self.pending_responses.restart_idle_clock()
@@ -115,7 +115,7 @@ class Pump:
 
     def _filter_response(self, data: memoryview) -> memoryview:
         assert self.pending_responses is not None
-        if self._held_response and self.pending_responses.asks_for_grant:
+        if self._held_response and self.pending_responses.has_sent_ahead:
             return data[:0]
         if self._held_response:  # The client has continued without waiting for it.
             data = memoryview(self._held_response + data)

@@ -294,7 +294,8 @@ def after_a_long_run(connection):
 def test_a_slow_statement_is_not_sent_to_the_next_leader(other, lose, monkeypatch, recent_seconds, before, sql):
     monkeypatch.setattr("dbaccessor.client.sync.writer._RECENT_SECONDS", recent_seconds)
     other.executescript(before)
-    lose(sql.encode(), arrives=False, then=after_a_long_run)
+    is_sent_with_begin = before == "BEGIN"
+    lose(sql.encode(), arrives=is_sent_with_begin, answers=int(is_sent_with_begin), then=after_a_long_run)
 
     with pytest.raises(dbapi.Unavailable, match=with_facts("3 s", "not resent", "next leader")):
         other.execute(sql)

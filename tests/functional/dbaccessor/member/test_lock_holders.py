@@ -189,6 +189,14 @@ def test_open_asyncio_transaction_warns_once(served, warnings):
     assert has_facts(warning, "write lock", "INSERT INTO t VALUES (?)")
 
 
+def test_warning_names_begin_until_the_program_has_run_a_statement(served, warnings):
+    with connect(served, autocommit=True) as db:
+        db.execute("BEGIN IMMEDIATE")
+        (warning,) = wait_for(warnings)
+
+    assert warning.endswith("BEGIN IMMEDIATE")
+
+
 @pytest.mark.parametrize(("is_local", "prefix"), [(False, ""), (True, ""), (False, "INSERT INTO t ")])
 def test_slow_statement_warns_once_without_values(served, warnings, is_local, prefix):
     with connect(served, is_local, autocommit=True, statement_seconds=1) as db, pytest.raises(dbapi.Error):

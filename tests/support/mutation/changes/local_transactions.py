@@ -133,7 +133,7 @@ def changed(self, deadline):
         "dbaccessor.member.proxy.pump:Pump.resume",
         """
 def changed(self):
-    self.pending_responses.asks_for_grant = False
+    self.pending_responses.has_sent_ahead = False
     original(self)
 """,
         "tests/unit/dbaccessor/member/proxy/test_held_answers.py::test_a_grant_from_before_the_end_of_the_drain_is_never_sent",

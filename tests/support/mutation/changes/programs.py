@@ -37,6 +37,12 @@ async def changed(*arguments):
         "tests/functional/dbaccessor/dbapi/test_executemany.py::test_no_row_is_stored_after_a_trigger_has_ended_the_transaction",
     ),
     Change(
+        "a transaction's first statement commits by itself if BEGIN fails",
+        "dbaccessor.dqlite.protocol.wire:FOLLOWS_LOCK",
+        "0",
+        "tests/functional/dbaccessor/client/test_first_statement.py::test_first_statement_does_nothing_if_begin_fails",
+    ),
+    Change(
         "a replay runs only the first step of a series",
         "dbaccessor.dqlite.protocol.series:Repeated.after",
         "lambda self, result: None",
