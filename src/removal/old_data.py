@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import logging
+import shutil
 import time
 from pathlib import Path
 
@@ -33,6 +34,7 @@ from hook_facts import Facts
 logger = logging.getLogger(__name__)
 
 _ASIDE = "aside"
+_DATA_HISTORY = "data-history"
 _VERDICT = "unused"
 _MAX_INSPECTED_BYTES = 128 << 20  # A hook must not wait for hactl to read a large database.
 _STORAGES = "storages.json"
@@ -56,6 +58,7 @@ def take_over(model: ops.Model, facts: Facts) -> Facts:
     storage.forget_settings(paths.STATE_DIR)
     target = paths.STATE_DIR / _ASIDE / time.strftime(f"{old_storage.PREFIX}%Y%m%dT%H%M%SZ", time.gmtime())
     target.mkdir(mode=0o700, parents=True, exist_ok=True)
+    shutil.rmtree(paths.STATE_DIR / _DATA_HISTORY, ignore_errors=True)  # It would never expire there.
     for entry in paths.STATE_DIR.iterdir():
         if entry.name not in _NOT_MOVED:
             entry.rename(target / entry.name)

@@ -34,7 +34,7 @@ def rebuild(directory: Path, database: str, at: str, work_dir: Path) -> tuple[di
     requested = _parse_time(at)
     replay = Replay(directory, database, work_dir)
     with _reading(directory, requested):
-        moment = moments.choose(list(moments.read(directory)), requested)
+        moment = moments.choose(directory, requested)
         files = {CONTROLLER: replay.controller_file, database: replay.advance(moment)}
     for name, file in files.items():
         live_data.erase_deleted(name, file)

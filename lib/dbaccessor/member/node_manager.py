@@ -37,16 +37,12 @@ _ABANDONED: list[Node] = []
 
 
 class NodeManager:
-    """Runs at most one node. `probe` is the node's last response, or None. Any thread may read `terms`.
+    """Runs at most one node. `probe` is the node's last response, or None. Any thread may read `terms`."""
 
-    `after_stop` is called in a thread when a node has stopped, before anything can replace its data.
-    """
-
-    def __init__(self, directory: Path, after_stop: Callable[[], None] = lambda: None) -> None:
+    def __init__(self, directory: Path) -> None:
         if advisory := remedies.fallback_sqlite(native.load().sqlite_version):
             log.warning("%s", advisory)
         self._directory = directory
-        self._after_stop = after_stop
         self._node: Node | None = None
         # A call into libdqlite that has not returned yet, and its node, which libdqlite's threads are still using.
         self._pending_call: asyncio.Future[Any] | None = None
@@ -196,7 +192,6 @@ class NodeManager:
             if identity is not None and commit_index is not None:
                 commit_record.save(self._directory.parent, identity, commit_index)
             node.stop()
-            self._after_stop()
 
         call = self._call(node, record_and_stop)
         await asyncio.wait({call}, timeout=limit_seconds)

@@ -40,7 +40,7 @@ _ANNOUNCE_SECONDS = 0.25
 
 
 class StoredIndex(NamedTuple):
-    """At the Unix time `asked_at`, the node with this raft name had stored no entry after `log_index`."""
+    """At `asked_at` on CLOCK_BOOTTIME, the node with this raft name had stored no entry after `log_index`."""
 
     name: str
     epoch: Epoch | None
@@ -260,7 +260,7 @@ class PeerWatch:
                 record.conversation.close()
             record = self._records[controller_id] = _Record(Conversation(self._dialer, address, patient=True))
         asked_at = time.monotonic()
-        unix_time = time.time()
+        boot_time = time.clock_gettime(time.CLOCK_BOOTTIME)
         try:
             answer = await record.conversation.ask()
         except DialError as error:
@@ -285,7 +285,7 @@ class PeerWatch:
             )
             return
         if answer.stored_index:
-            record.stored_index = StoredIndex(answer.name, answer.epoch, answer.stored_index, unix_time)
+            record.stored_index = StoredIndex(answer.name, answer.epoch, answer.stored_index, boot_time)
             answer = msgspec.structs.replace(answer, stored_index=0)  # A new entry is no news for the worker.
         if record.problem or not _is_steady(record.answer, answer):
             record.steady_since = time.monotonic()

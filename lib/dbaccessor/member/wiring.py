@@ -90,7 +90,7 @@ class Parts:
 
         self._gate: ChangeGate = ChangeGate(lambda: local_leader.connect(self.node))
         self._history = Keeper(state_dir)
-        self.node = NodeManager(self.store.data_dir, after_stop=self._history.finish)
+        self.node = NodeManager(self.store.data_dir)
 
         self._create_network()
         self._create_peers()

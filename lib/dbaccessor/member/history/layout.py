@@ -7,6 +7,7 @@ a rejoin. It contains snapshots, the segments that follow them, and samples, whi
 from __future__ import annotations
 
 import hashlib
+import math
 import re
 import struct
 from dataclasses import dataclass
@@ -41,7 +42,7 @@ class Sample(NamedTuple):
 
 
 class Segment(NamedTuple):
-    """A closed segment of the Raft log. Its file may continue after `last` with entries that were never committed."""
+    """A segment of the Raft log. Its file may continue after `last` with entries that are not committed."""
 
     first: int
     last: int
@@ -53,9 +54,9 @@ class Log:
     """The files in one log's directory, oldest first. The snapshot with index 0 is an empty file."""
 
     directory: Path
-    snapshots: tuple[int, ...]
-    segments: tuple[Segment, ...]
-    sample_numbers: tuple[int, ...]
+    snapshots: tuple[int, ...] = ()
+    segments: tuple[Segment, ...] = ()
+    sample_numbers: tuple[int, ...] = ()
 
     @staticmethod
     def of(directory: Path) -> Log:
@@ -84,13 +85,18 @@ class Log:
                 end = max(end, segment.last)
         return end
 
-    def samples(self, number: int) -> list[Sample]:
-        """Return the samples in one file, or none if it has been deleted. A power cut may have left zeros in it."""
+    def samples(self, number: int, start: float = -math.inf, end: float = math.inf) -> list[Sample]:
+        """Return the samples in one file, or none if it has been deleted, or has none near this period."""
         try:
             content = self.samples_file(number).read_bytes()
         except FileNotFoundError:
             return []
-        samples = map(Sample._make, SAMPLE.iter_unpack(content[: len(content) - len(content) % SAMPLE.size]))
+        whole = memoryview(content)[: len(content) - len(content) % SAMPLE.size]
+        times = whole.cast("d")
+        if not whole or min(times[1::4]) > end or max(times[2::4]) + MAX_AGE_SECONDS < start:
+            return []
+        samples = map(Sample._make, SAMPLE.iter_unpack(whole))
+        # A power cut may have left zeros, and the evidence for a sample may have been too old.
         return [sample for sample in samples if sample.log_index and sample.covers(sample.since)]
 
 

@@ -6,7 +6,7 @@ import datetime
 import itertools
 import math
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,8 +35,8 @@ class NotCovered(errors.Refused):
     """This member's history lacks the time. Another member's may have it."""
 
 
-def read(state_dir: Path) -> Iterator[Moment]:
-    """Yield the states that the member's history can rebuild, in the order in which they were recorded."""
+def read(state_dir: Path, start: float = -math.inf, end: float = math.inf) -> Iterator[Moment]:
+    """Yield the states that the history can rebuild, in the order recorded. Some may be outside the period."""
     reader = StateReader(state_dir)
     identity = reader.identity()
     live_directory = None if identity is None else layout.directory_of(state_dir, identity)
@@ -44,34 +44,38 @@ def read(state_dir: Path) -> Iterator[Moment]:
     for log in layout.logs(state_dir):
         is_live = log.directory == live_directory
         ends = {snapshot: log.end_after(snapshot) for snapshot in reversed(log.snapshots)}
-        reaches = [(first, math.inf if is_live and layout.continues(live, end) else end) for first, end in ends.items()]
-        for sample in itertools.chain.from_iterable(map(log.samples, log.sample_numbers)):
-            snapshot = next((first for first, end in reaches if first <= sample.log_index <= end), None)
+        reaches = [
+            (first, math.inf if is_live and layout.continues(live, last) else last) for first, last in ends.items()
+        ]
+        for sample in (sample for number in log.sample_numbers for sample in log.samples(number, start, end)):
+            snapshot = next((first for first, last in reaches if first <= sample.log_index <= last), None)
             if snapshot is not None:
                 yield Moment(sample, log.directory, snapshot, is_live)
 
 
-def choose(moments: Sequence[Moment], requested: float) -> Moment:
+def choose(state_dir: Path, requested: float) -> Moment:
     """Return the newest state that existed within a second before `requested`. Raises Refused, or NotCovered."""
     if requested > time.time():
         raise errors.Refused(f"{show(requested)} is in the future: check the date and the time zone")
-    matches = [moment for moment in moments if moment.sample.covers(requested)]
+    matches = [moment for moment in read(state_dir, requested, requested) if moment.sample.covers(requested)]
     if not matches:
-        raise NotCovered(f"this member's history does not include {show(requested)}: {offer(moments, requested)}")
+        raise NotCovered(f"this member's history does not include {show(requested)}: {offer(state_dir, requested)}")
     if any(max(a.sample.since, a.sample.until) > b.sample.since for a, b in itertools.pairwise(matches)):
         raise NotCovered(f"{show(requested)} occurred twice on this member, whose clock was set back")
     return matches[-1]
 
 
-def offer(moments: Sequence[Moment], requested: float) -> str:
+def offer(state_dir: Path, requested: float) -> str:
     """Describe the nearest times that the history has."""
-    if not moments:
-        return "it is empty"
-    before = max((m.existed_at(requested) for m in moments if m.sample.since < requested), default=None)
-    after = min((m.sample.since for m in moments if m.sample.since > requested), default=None)
-    if before is None:
-        return f"it begins at {show(after or requested)}"
-    if after is None:
+    before, after = -math.inf, math.inf
+    for moment in read(state_dir):
+        if moment.sample.since < requested:
+            before = max(before, moment.existed_at(requested))
+        else:
+            after = min(after, moment.sample.since)
+    if math.isinf(before):
+        return "it is empty" if math.isinf(after) else f"it begins at {show(after)}"
+    if math.isinf(after):
         return f"it ends at {show(before)}"
     return f"the nearest times that it has are {show(before)} and {show(after)}"
 

@@ -51,7 +51,7 @@ class Recorder:
                 await asyncio.to_thread(step, position, sample, conf.history_hours)
 
     def _read_own_index(self) -> StoredIndex | None:
-        asked_at = time.time()
+        asked_at = time.clock_gettime(time.CLOCK_BOOTTIME)
         if (identity := self.node.identity) is None or not (index := self.node.stored_index()):
             return None
         return StoredIndex(identity.name, identity.epoch, index, asked_at)
@@ -64,7 +64,6 @@ class Recorder:
         return Position(self.node.identity, index, lambda: self.node.terms is terms)
 
     def _take_sample(self, position: Position, own_index: StoredIndex | None) -> Sample | None:
-        now = time.time()
         voters = {
             member.name for member in (self.node.probe.members if self.node.probe else ()) if member.role == "voter"
         }
@@ -74,8 +73,10 @@ class Recorder:
             if report.epoch == position.identity.epoch
         ]
         until = newest_until(position.log_index, voters, reports)
-        # A later time means that the clock has been set back.
-        return None if until is None or until > now else Sample(position.log_index, now, until)
+        if until is None:
+            return None
+        now = time.time()
+        return Sample(position.log_index, now, now - (time.clock_gettime(time.CLOCK_BOOTTIME) - until))
 
 
 def newest_until(index: int, voters: Collection[str], reports: Collection[StoredIndex]) -> float | None:

@@ -28,11 +28,14 @@ def run(replay: Replay, state_dir: Path, query: str, start: float, end: float) -
     """Yield the results from `start` to `end`, as far as the history has these times. Raises Refused and OSError."""
     if start > end:
         raise errors.Refused("the start of the period is after its end: swap the two times")
-    history = list(moments.read(state_dir))
-    period = [m for m in history if m.sample.since <= end and (m.sample.since >= start or m.sample.covers(start))]
-    if not period:
-        raise moments.NotCovered(f"this member's history does not include that period: {moments.offer(history, start)}")
-    for moment, time in _spread(period, start, end):
+    last = sum(1 for _ in _read_period(state_dir, start, end)) - 1
+    if last < 0:
+        offer = moments.offer(state_dir, start)
+        raise moments.NotCovered(f"this member's history does not include that period: {offer}")
+    positions = {round(step * last / _STEPS) for step in range(_STEPS + 1)}
+    chosen = [moment for n, moment in enumerate(_read_period(state_dir, start, end)) if n in positions]
+    for moment in chosen:
+        time = max(start, moment.existed_at(end))
         try:
             with closing(archive.open_database(replay.advance(moment))) as database:
                 row = database.execute(query).fetchone()
@@ -41,12 +44,10 @@ def run(replay: Replay, state_dir: Path, query: str, start: float, end: float) -
             yield Point(time, f"({error})")
 
 
-def _spread(period: list[Moment], start: float, end: float) -> Iterator[tuple[Moment, float]]:
-    """Yield the first and the last state, and some between them, each with a time that selects it."""
-    last = len(period) - 1
-    for position in sorted({round(step * last / _STEPS) for step in range(_STEPS + 1)}):
-        moment = period[position]
-        yield moment, max(start, moment.existed_at(end))
+def _read_period(state_dir: Path, start: float, end: float) -> Iterator[Moment]:
+    for moment in moments.read(state_dir, start, end):
+        if moment.sample.covers(start) or start <= moment.sample.since <= end:
+            yield moment
 
 
 def _show_value(value: object) -> str:

@@ -18,6 +18,7 @@ import dbaccessor
 from clusters.loopback import Cluster
 from dbaccessor import errors
 from dbaccessor.cli import backups
+from dbaccessor.dqlite.raft.file_format import Listing
 from dbaccessor.member.history import layout, moments
 
 KEEPER = "dbaccessor.member.history.keeper"
@@ -215,3 +216,27 @@ def test_history_survives_a_forced_recovery_and_is_deleted_when_switched_off(tmp
         cluster.configure([0], departed=["1", "2"], **{"history-hours": 0})
         cluster.wait(lambda: not (cluster.state_dir(0) / layout.DIRECTORY).exists(), "the history is deleted")
         assert cluster.status(0)["history"]["reason"] == "history-hours is 0"
+
+
+@pytest.mark.long
+def test_the_state_just_before_an_update_that_is_larger_than_the_log_is_kept(tmp_path):
+    with Cluster(tmp_path, 150) as cluster:
+        cluster.form(1)
+        cluster.add_application(DATABASE)
+        state_dir = cluster.state_dir(0)
+        with contextlib.closing(dbaccessor.connect(state_dir, database=DATABASE, autocommit=True)) as db:
+            db.executescript(SCHEMA)
+            for key in range(100):
+                db.execute("INSERT INTO t VALUES (?, randomblob(1000000))", [key])
+            db.execute("UPDATE step SET n = 1")
+            expected = 1, digest(db)
+            now = time.time()
+            cluster.wait(lambda: any(m.sample.until > now for m in moments.read(state_dir)), "a sample")
+            before = max(moment.sample.since for moment in moments.read(state_dir))
+            snapshot = Listing.of(state_dir / "dqlite").snapshot
+
+            db.execute("UPDATE t SET content = zeroblob(1000000)")
+
+            cluster.wait(lambda: Listing.of(state_dir / "dqlite").snapshot != snapshot, "a snapshot")
+        dbaccessor.close_all()
+        assert export(cluster, 0, before) == expected

@@ -226,7 +226,7 @@ def test_a_peer_is_unsettled_for_some_seconds(says, monkeypatch, before, leader_
         made = watch({"1": "10.0.0.1"})
         found = []
         for now, answer in ((0, said()), (50, before), (100, said()), (107, said()), (108, said())):
-            monkeypatch.setattr(peer_watch, "time", SimpleNamespace(monotonic=lambda now=now: now, time=time.time))
+            monkeypatch.setattr(peer_watch, "time", SimpleNamespace(**{**vars(time), "monotonic": lambda now=now: now}))
             says["10.0.0.1"] = answer
             await made._ask("1", "10.0.0.1")
             found.append(made.unsettled(leader_since))
@@ -241,7 +241,7 @@ def test_unchanged_seconds_restart_when_a_peer_goes_silent_and_when_it_returns(s
         gone = DialError("gone")
         seconds = []
         for now, answer in ((0, said()), (50, said()), (60, gone), (90, gone), (100, said()), (103, said())):
-            monkeypatch.setattr(peer_watch, "time", SimpleNamespace(monotonic=lambda now=now: now, time=time.time))
+            monkeypatch.setattr(peer_watch, "time", SimpleNamespace(**{**vars(time), "monotonic": lambda now=now: now}))
             says["10.0.0.1"] = answer
             await made._ask("1", "10.0.0.1")
             seconds.append(made.unchanged_seconds()["1"])

@@ -71,7 +71,7 @@ def test_files_are_linked_for_the_owner_only_and_snapshots_bound_the_replay(node
     assert node.log.snapshots == (10, 40, 70)
     assert node.log.segments[-1].path.samefile(node.segment(71, 80))
     assert (tmp_path / layout.DIRECTORY).stat().st_mode & 0o777 == 0o700
-    assert node.keeper.status.size_bytes // SEGMENT_BYTES == 6
+    assert node.keeper.status.size_bytes // SEGMENT_BYTES == 5
 
 
 def test_a_missed_segment_is_a_gap_after_which_the_history_continues(node):
@@ -96,6 +96,55 @@ def test_only_the_committed_part_of_a_segment_counts(node):
     node.step()
 
     assert [(s.last, s.path.read_bytes()) for s in node.log.segments] == [(20, b"the new leader's")]
+
+
+def test_the_open_segment_survives_if_the_node_deletes_it_between_two_steps(node):
+    node.run(1)
+    (segment := node.store.data_dir / "open-1").write_bytes(b"entries")
+    for node.index in (13, 16):
+        node.step()
+
+    segment.unlink()
+    node.segment(1, 10).unlink()
+    node.index = 490
+    node.run(1)
+
+    assert node.indexes() == [10, 13, 16, 500]
+    assert node.log.segment_file(11, 16).read_bytes() == b"entries"
+
+
+def test_a_lower_commit_index_after_a_restart_shortens_no_segment(node):
+    node.run(2)
+
+    node.index = 12
+    node.step()
+
+    assert node.log.end_after(10) == 20
+
+
+def test_growth_leaves_room_for_an_export(node, monkeypatch):
+    usage = shutil.disk_usage(node.store.state_dir)
+    room = 25 * SEGMENT_BYTES
+    monkeypatch.setattr(keeper, "MIN_FREE_BYTES", 5 * SEGMENT_BYTES)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage._replace(free=room - node.keeper._size_bytes()))
+    node.run(40)
+    before = node.indexes()
+
+    room -= 4 * SEGMENT_BYTES
+    node.step()
+
+    assert node.indexes() == before
+    assert 10 <= len(before) < 20
+
+
+def test_an_idle_member_replaces_an_expired_snapshot(node, monkeypatch):
+    node.run(2)
+    os.utime(node.log.snapshot_file(10), (0, 0))
+    monkeypatch.setattr(keeper, "TIDY_SECONDS", -1)
+
+    node.step()
+
+    assert node.log.snapshots == (10, 20)
 
 
 def test_nothing_is_linked_once_the_node_has_stopped(node):
@@ -140,7 +189,6 @@ def test_switching_off_or_a_failed_write_deletes_everything(node, tmp_path, opti
     node.run(3)
 
     node.step(**options)
-    node.keeper.finish()
 
     assert not (tmp_path / layout.DIRECTORY).exists()
     assert node.keeper.status.reason
@@ -158,7 +206,7 @@ def test_files_expire_once_no_time_in_the_window_needs_them(node, tmp_path):
 
     node.step(hours=1)
     assert node.indexes() == [50]
-    assert node.log.snapshots == (40,)
+    assert node.log.snapshots == (50,)
 
 
 def test_a_segment_that_the_node_has_deleted_is_compressed(node, monkeypatch):

@@ -1,13 +1,10 @@
 """Choosing the state for a time, and the evidence for a sample."""
 
-from pathlib import Path
-
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.member.history import moments, recorder
-from dbaccessor.member.history.layout import Sample
-from dbaccessor.member.history.moments import Moment, NotCovered
+from dbaccessor.member.history import layout, moments, recorder
+from dbaccessor.member.history.moments import NotCovered
 from dbaccessor.member.peer_watch import StoredIndex
 from dbaccessor.status import Cluster, History, Member, Status
 from dbaccessor.support.text import times
@@ -16,35 +13,48 @@ from message_facts import has_facts, with_facts
 T = 1_700_000_000
 
 
-def history(*samples):
-    return [Moment(Sample(index, T + since, T + until), Path(), 0, True) for index, since, until in samples]
+SAMPLES = (5, 0, 10), (6, 10.5, 10.25), (9, 11, 10.75), (20, 30, 40)
 
 
-HISTORY = history((5, 0, 10), (6, 10.5, 10.25), (9, 11, 10.75), (20, 30, 40))
+@pytest.fixture
+def history(tmp_path):
+    """Return a function that writes these samples, each into its own file, and returns the state directory."""
+
+    def write(*samples):
+        log = layout.Log(tmp_path / layout.DIRECTORY / "log")
+        log.directory.mkdir(parents=True)
+        log.snapshot_file(0).touch()
+        log.segment_file(1, 20).touch()
+        for number, (index, since, until) in enumerate(samples):
+            log.samples_file(number).write_bytes(layout.SAMPLE.pack(index, T + since, T + until) + bytes(40))
+        return tmp_path
+
+    return write
 
 
 @pytest.mark.parametrize(("seconds", "index"), [(0, 5), (10.4, 5), (10.5, 6), (11, 9), (11.75, 9), (41, 20)])
-def test_the_newest_state_that_is_not_after_the_time_is_chosen(seconds, index):
-    assert moments.choose(HISTORY, T + seconds).sample.log_index == index
+def test_the_newest_state_that_is_not_after_the_time_is_chosen(history, seconds, index):
+    assert moments.choose(history(*SAMPLES), T + seconds).sample.log_index == index
 
 
 @pytest.mark.parametrize(("seconds", "offers"), [(-0.01, [0]), (11.8, [11, 30]), (41.01, [40])])
-def test_a_time_without_a_recent_state_is_refused_with_times_that_work(seconds, offers):
+def test_a_time_without_a_recent_state_is_refused_with_times_that_work(history, seconds, offers):
+    state_dir = history(*SAMPLES)
     offered = [moments.show(T + offer) for offer in offers]
 
     with pytest.raises(NotCovered, match=with_facts(*offered)):
-        moments.choose(HISTORY, T + seconds)
+        moments.choose(state_dir, T + seconds)
 
-    assert all(moments.choose(HISTORY, times.parse(text)) for text in offered)
+    assert all(moments.choose(state_dir, times.parse(text)) for text in offered)
 
 
-def test_a_time_that_occurred_twice_or_is_in_the_future_is_refused():
+def test_a_time_that_occurred_twice_or_is_in_the_future_is_refused(history):
     set_back = history((5, 0, 10), (6, 4, 20))
 
     with pytest.raises(NotCovered, match="clock was set back"):
         moments.choose(set_back, T + 5)
     with pytest.raises(errors.Refused, match="future"):
-        moments.choose(history((5, 0, 2 * T)), 2 * T)
+        moments.choose(set_back, 2 * T)
 
     assert [moments.choose(set_back, T + seconds).sample.log_index for seconds in (3, 12)] == [5, 6]
 
