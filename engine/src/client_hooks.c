@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "client.h"
+#include "database_load.h"
 #include "src/conn.h"
 #include "src/server.h"
 #include "src/utils.h"
@@ -71,6 +72,9 @@ static int on_open(struct gateway *gateway, struct db *database)
 	}
 	account->refusal = NOT_REFUSED; /* SQLite has done without that memory. */
 	code = client_sql_set_up(client, leader->conn, database_limit_bytes / gateway->config->vfs.page_size);
+	if (code == SQLITE_OK) {
+		code = database_load_set_up(leader);
+	}
 	if (code != SQLITE_OK) {
 		database->leaders--;
 		sqlite3_close(leader->conn);
@@ -291,6 +295,7 @@ EXPORT void dbaccessor_guard_node(dqlite_node *node, const struct python *callba
 		.explain = on_explain,
 		.count = on_count,
 		.keep = budget_exempt,
+		.finished = database_load_note_statement,
 		.committed = on_committed,
 		.admit_nul = on_admit_nul,
 	};

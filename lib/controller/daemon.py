@@ -64,7 +64,7 @@ from controller.unit import confinement, unix_http
 from dbaccessor import errors, process
 from dbaccessor.dqlite import kernel_aio, native, udf_loader
 from dbaccessor.member import process_limits, watchdog
-from dbaccessor.member.reporting.metrics import backup_metrics
+from dbaccessor.member.reporting.metrics import backup_metrics, process_metrics
 from dbaccessor.network.handshake import Outcome
 from dbaccessor.state import backup_times, directory_lock
 from dbaccessor.state.reading import NewerFile
@@ -248,6 +248,7 @@ class Daemon:
         return chain(
             metrics.collect(self._engine.report(), self._starts),
             backup_metrics(backup_times.read(self._state_dir)),
+            process_metrics(),
             metrics.of_jobs([jobs.status_of(job) for job in jobs.jobs()] if jobs else []),
         )
 

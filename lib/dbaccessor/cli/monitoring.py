@@ -57,7 +57,7 @@ async def serve(wanted: Monitoring, member: Member, directory: Path) -> None:
 
     async def page() -> tuple[str, bytes]:
         times = await asyncio.to_thread(expected_backups, directory, wanted.backup_interval)
-        return metrics.CONTENT_TYPE, member.metrics(metrics.backup_metrics(times))
+        return metrics.CONTENT_TYPE, member.metrics((*metrics.backup_metrics(times), *metrics.process_metrics()))
 
     try:
         async with metrics_http.serving([wanted.host] if wanted.host else None, wanted.port, page):

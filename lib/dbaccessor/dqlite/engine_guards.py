@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import ctypes
 import logging
+from collections.abc import Collection
 from typing import Any, Final, NamedTuple
 
+from dbaccessor.dqlite import database_load
 from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.dqlite.workarounds import reader_gate, size_limits, snapshot_check
 from dbaccessor.support.sanitize import plain
@@ -20,6 +22,10 @@ struct python {
     void (*report_slow_commit)(const char *database, size_t bytes, uint64_t milliseconds);
 };
 struct client_state { uint64_t id; uint64_t read; unsigned frames; bool is_running; };
+struct database_load {
+    uint64_t commits, commit_nanoseconds, waits, wait_nanoseconds, lock_conflicts, snapshot_conflicts;
+    char database[64];
+};
 struct write_lock { uint64_t client, node, milliseconds; char database[136]; char socket[112]; };
 
 void dbaccessor_guard_node(dqlite_node *n, const struct python *callbacks);
@@ -31,6 +37,8 @@ int dbaccessor_count_openings(void);
 uint64_t dbaccessor_openings(void);
 int dbaccessor_loop_clock(void);
 uint64_t dbaccessor_count_commits(unsigned path);
+size_t dbaccessor_list_database_loads(struct database_load *loads, size_t capacity);
+uint64_t dbaccessor_read_commit_durations(uint64_t buckets[17]);
 """
 _INTERNAL_ERROR: Final = 2  # SQLite's result code.
 _PATHS: Final = ("leader", "moved", "replica", "shared")  # `enum path` in engine/src/client.h.
@@ -114,6 +122,10 @@ class EngineGuards:
     def count_commits(self) -> dict[str, int]:
         """Return the number of commits on this node, keyed by where the transaction ran."""
         return {path: int(self._c.dbaccessor_count_commits(number)) for number, path in enumerate(_PATHS)}
+
+    def read_load(self, names: Collection[str]) -> database_load.Load:
+        """Return the commits, lock waits and conflicts of these databases. Thread-safe."""
+        return database_load.read(self._ffi, self._c, names)
 
     def long_reads(self, min_frames: int) -> list[Read]:
         """Return the reads still running since the previous call, on databases whose log has at least `min_frames`."""

@@ -67,6 +67,11 @@ class DatabaseSizes:
         # The commit index at each database's last measurement. The database that has waited longest comes first.
         self._measured_at: dict[str, int | None] = {}
 
+    @property
+    def names(self) -> set[str]:
+        """The databases as last listed, including those that have not been measured yet. Empty on a follower."""
+        return set(self._measured_at)
+
     async def measure(self, name: str, *, deadline_seconds: float = _QUERY_SECONDS) -> DatabaseSize:
         """Ask the leader for the current size of an existing database. Raises DbAccessorError."""
         size_bytes, free_bytes = (await self._query(name, _SELECT_SIZE, deadline_seconds)).one()

@@ -86,6 +86,7 @@ class Parts:
         self.metrics: Metrics = Metrics(
             database_sizes=lambda: self.database_sizes.known.values(),
             count_commits=lambda: native.load().guards.count_commits(),
+            read_load=lambda: native.load().guards.read_load(self.database_sizes.names),
         )
 
         self._gate: ChangeGate = ChangeGate(lambda: local_leader.connect(self.node))

@@ -33,9 +33,11 @@ def test_a_running_controller_has_every_metric_that_a_rule_or_a_panel_uses(tmp_p
 
         def missing() -> set[str]:
             families = list(text_string_to_metric_families(cluster.metrics(0)))
-            # A counter of faults has no samples before the first one, and a gauge of jobs or agents none without one.
+            # A counter of faults has no samples before the first one, and a gauge of jobs, agents or locks has
+            # none without one.
             names = {f"{f.name}_total" for f in families if f.type == "counter"}
-            names |= {f.name for f in families if f.name.startswith(("ha_controller_job_", "ha_controller_agents"))}
+            optional = ("ha_controller_job_", "ha_controller_agents", "ha_controller_db_lock_held_seconds")
+            names |= {f.name for f in families if f.name.startswith(optional)}
             return used - names - {sample.name for f in families for sample in f.samples}
 
         cluster.wait(lambda: not missing(), f"all of {sorted(used)}")

@@ -31,6 +31,7 @@ HEALTHY_SECONDS = 20
 ABSENT_AT_FIRST = (
     "juju_db_errors_total",
     "ha_controller_lease_losses_total",
+    "ha_controller_db_lock_held_seconds",
     "ha_controller_agents",
     "ha_controller_backup_last_timestamp_seconds",
 )

@@ -28,6 +28,7 @@ from system.http_requests import try_request  # noqa: E402
 
 # The addresses from the manual's page. They are assigned to the network namespace's loopback device.
 ADDRESSES = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
+LOCKS_PANEL = "Long-held write locks"
 
 
 def until(fact, describe=str):
@@ -113,6 +114,8 @@ def alerts(stack, disk):
     for rule in rules["groups"][0]["rules"]:
         rule["for"] = "2s"
         rule["expr"] = rule["expr"].replace("[1d]", "[3s]")  # This lets the scenario make the last backup look old.
+        if rule["alert"] == "HAControllerWriteLockHeld":
+            rule["expr"] = rule["expr"].replace("> 60", "> 5")
     config = yaml.safe_load("\n".join(typed_commands.commands("monitor", "Prometheus for the library", 1)))
     server = prometheus_server.running(disk.parent / "prometheus", "127.0.0.1", config["scrape_configs"], rules)
     prometheus = stack.enter_context(server)
@@ -132,7 +135,22 @@ def alerts(stack, disk):
     fires("BackupOverdue")
     assert entry_point.main(["backup", str(disk / ADDRESSES[0]), str(disk / "backup.tar")]) == 0
     fires()
-    until(lambda: empty_panels() <= {"Failed requests"}, empty_panels)
+
+    def is_busiest(name):
+        db.execute("INSERT INTO t VALUES (1)")
+        databases = prometheus.query(typed_commands.block("monitor", "Find the busiest database"))
+        return databases and databases[0]["metric"]["namespace"] == name and len(databases) > 1
+
+    with contextlib.closing(dbaccessor.connect(disk / ADDRESSES[1], autocommit=True)) as db:
+        db.execute("CREATE TABLE t (x)")
+        until(lambda: is_busiest("main"))
+        assert prometheus.query(typed_commands.block("monitor", "Find the busiest database", 1))
+        until(lambda: is_busiest("main") and empty_panels() <= {"Failed requests", LOCKS_PANEL}, empty_panels)
+        db.execute("BEGIN IMMEDIATE")
+        db.execute("INSERT INTO t VALUES (1)")
+        fires("WriteLockHeld")
+        assert LOCKS_PANEL not in empty_panels()
+    fires()
 
     mount(disk, "remount,size=600m")
     fires("DiskNearlyFull")
@@ -145,7 +163,7 @@ def alerts(stack, disk):
     assert get(ADDRESSES[0], "/livez") == b"alive\n"
     # MemberNotScraped may have been pending, because the members are scraped at different moments.
     fired = prometheus.query('count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))')
-    assert len(fired) == 6, fired
+    assert len(fired) == 7, fired
     members[0].terminate()
     assert members[0].wait(100) == 0
 

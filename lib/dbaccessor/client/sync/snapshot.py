@@ -45,6 +45,7 @@ def _internal_query(sql: str, values: tuple[Value, ...] = ()) -> Call:
 LAST_COMMIT: Final = Query(marks.LAST_COMMIT)
 _DATA_VERSION: Final = encode_query("PRAGMA data_version", ())
 _ADMIT: Final = _internal_query(f"SELECT {reader_gate.FUNCTION}()")
+_COUNT_CONFLICT: Final = _internal_query("SELECT ha_controller_count_conflict()")  # engine/src/database_load.c
 
 
 class Snapshot:
@@ -80,11 +81,11 @@ class Snapshot:
         writer = replayable.connection
         assert writer is not None
         if writer.caller_identity != self._caller_identity or await self._is_behind(last_commit):
-            raise errors.NotReady(_OUTDATED, code=errors.BUSY_SNAPSHOT)
+            raise await self._report_conflict(replayable)
         if await self._end_unchanged(writer.name):
             replayable.adopt_journal(self._journal.copy())
         elif not await self._has_same_results(replayable.run):
-            raise errors.NotReady(_OUTDATED, code=errors.BUSY_SNAPSHOT)
+            raise await self._report_conflict(replayable)
 
     async def end(self) -> None:
         """End the read transaction, and keep its connection for the next caller. Never fails."""
@@ -98,6 +99,13 @@ class Snapshot:
         """End the read transaction without a request."""
         self._connection = None
         self._route.close_borrowed()
+
+    async def _report_conflict(self, replayable: ReplayableTransaction[SyncConnection]) -> errors.NotReady:
+        """Have the leader count the conflict in its metrics, if it can. Return the error for the program."""
+        if (writer := replayable.connection) is not None and writer.usable:
+            with contextlib.suppress(errors.DbAccessorError):
+                await _outcome_of(writer, _COUNT_CONFLICT, ROLLBACK_SECONDS)
+        return errors.NotReady(_OUTDATED, code=errors.BUSY_SNAPSHOT)
 
     def _take_connection(self) -> SyncConnection | None:
         connection = self._connection

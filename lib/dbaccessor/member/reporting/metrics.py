@@ -7,6 +7,7 @@ docs/reference/metrics.md lists every metric. Names that begin with `juju_` have
 from __future__ import annotations
 
 import datetime
+import itertools
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -19,9 +20,12 @@ from prometheus_client.metrics_core import (
     HistogramMetricFamily,
     InfoMetricFamily,
     Metric,
+    SummaryMetricFamily,
 )
+from prometheus_client.process_collector import ProcessCollector
 
 from dbaccessor.client.instruments import Namespace
+from dbaccessor.dqlite.database_load import BUCKET_SECONDS, Load
 from dbaccessor.problems.catalogue import Code
 from dbaccessor.state.backup_times import BackupTimes
 from dbaccessor.status import Cluster, DatabaseSize, Status
@@ -54,9 +58,11 @@ class Metrics:
         self,
         database_sizes: Callable[[], Collection[DatabaseSize]] = tuple,
         count_commits: Callable[[], Mapping[str, int]] = dict,
+        read_load: Callable[[], Load] = Load,
     ) -> None:
         self._database_sizes = database_sizes
         self._count_commits = count_commits
+        self._read_load = read_load
         self.databases: defaultdict[str, Namespace] = defaultdict(Namespace)
         self._actions = Counter({(action, "done"): 0 for action in _ACTIONS})
         self._refused: Counter[str] = Counter()
@@ -94,6 +100,7 @@ class Metrics:
         counters = (
             *_database_families(dict(self.databases)),
             *_size_metrics(self._database_sizes()),
+            *_load_metrics(self._read_load()),
             counter("db_actions", "Actions that the worker performed on its node.", self._actions, "action", "result"),
             counter("db_connections_refused", "Connections that were refused or closed.", refusal_counts, "reason"),
             counter("db_log_relieved", relief_help, self._relieved, "how"),
@@ -132,6 +139,8 @@ def state_of(status: Status) -> Iterator[Metric]:
         yield gauge("db_ready_seconds", "Time that this controller last took to start serving.", ready_seconds)
     if (frames := status.log_frames) is not None:
         yield gauge("db_log_frames", "Frames in the longest write-ahead log, while this node is the leader.", frames)
+    lock_seconds = {lock.database: lock.seconds for lock in status.write_locks}
+    yield gauge("db_lock_held_seconds", "Age of a write lock that has been held for long.", lock_seconds, "namespace")
     if (handover := status.last_handover) is not None:
         durations = {handover.result: handover.seconds}
         yield gauge("db_last_handover_seconds", "Duration of the last leadership handover.", durations, "result")
@@ -145,6 +154,31 @@ def backup_metrics(times: BackupTimes) -> Iterator[Metric]:
     if times.due is not None:
         help_text = "Time at which the next scheduled backup is due."
         yield gauge("backup_due_timestamp_seconds", help_text, times.due.timestamp())
+
+
+def process_metrics() -> Iterable[Metric]:
+    """Return the process's memory, CPU time and open files. Only the owner of a process should export them."""
+    return ProcessCollector(registry=None).collect()
+
+
+def _load_metrics(load: Load) -> Iterator[Metric]:
+    """Yield six series per database. With a histogram for each, a thousand databases would have too many."""
+    labels = ["namespace"]
+    commits = SummaryMetricFamily("ha_controller_db_commit_seconds", "Commits and their duration.", labels=labels)
+    waits = SummaryMetricFamily("ha_controller_db_lock_wait_seconds", "Waits for the write lock.", labels=labels)
+    conflicts = {}
+    for name, totals in load.databases.items():
+        commits.add_metric([name], totals.commits, totals.commit_seconds)
+        waits.add_metric([name], totals.waits, totals.wait_seconds)
+        conflicts[name, "lock"] = totals.lock_conflicts
+        conflicts[name, "snapshot"] = totals.snapshot_conflicts
+    yield commits
+    yield waits
+    yield counter("db_conflicts", "Writes refused because of another transaction.", conflicts, "namespace", "reason")
+    bounds = (*map(str, BUCKET_SECONDS), "+Inf")
+    buckets = list(zip(bounds, itertools.accumulate(load.commit_buckets), strict=True))
+    help_text = "Duration of the commits in all databases."
+    yield HistogramMetricFamily("ha_controller_db_commit_latency_seconds", help_text, buckets, load.commit_seconds)
 
 
 def _size_metrics(databases: Collection[DatabaseSize]) -> Iterator[Metric]:

@@ -44,6 +44,7 @@ def test_metrics_and_report_follow_bootstrap_and_leader_change(cluster: Cluster)
     assert ("ha_controller_db_ready_seconds",) not in before
     assert before["ha_controller_state", "waiting"] == 1
     assert before["juju_db_requests_total", "controller"] == 0
+    assert before["process_resident_memory_bytes",] > 0
     cluster.terminate(0)
 
     cluster.form(2)

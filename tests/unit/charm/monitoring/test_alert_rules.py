@@ -52,6 +52,7 @@ WITHOUT_QUORUM = {name: value for name, value in HEALTHY.items() if 'instance="1
 }
 
 STALL = [f'ha_controller_db_commit_stall_seconds{{instance="{n}"}}' for n in range(3)]
+LOCK = [f'ha_controller_db_lock_held_seconds{{namespace="shop",instance="{n}"}}' for n in range(3)]
 BACKUP_DUE = [f'ha_controller_backup_due_timestamp_seconds{{instance="{n}"}}' for n in range(3)]
 OVERDUE = HEALTHY | dict.fromkeys(BACKUP_DUE, -2 * 3600)
 
@@ -121,6 +122,9 @@ SITUATIONS: dict[str, tuple[Series, set[str]]] = {
     "a database with room": (HEALTHY | database(NEARLY_FULL - 0.01), set()),
     "a nearly full database": (HEALTHY | database(*[NEARLY_FULL] * 3), {"HAControllerDatabaseNearlyFull"}),
     "a database that was cleaned up": (HEALTHY | database("0.9+0x9 0.1+0x10", "0.9+0x9 stale"), set()),
+    "a write lock held for minutes": (HEALTHY | dict.fromkeys(LOCK, "_x12 5+60x8"), {"HAControllerWriteLockHeld"}),
+    "many slow transactions": (HEALTHY | dict.fromkeys(LOCK, 20), set()),
+    "a released write lock": (HEALTHY | dict.fromkeys(LOCK, "5+60x12 stale"), set()),
     "a follower is not scraped": (without(2, HEALTHY), {"HAControllerMemberNotScraped"}),
     "no scheduled backups": ({name: value for name, value in HEALTHY.items() if name not in BACKUP_DUE}, set()),
     "an overdue backup": (OVERDUE, {"HAControllerBackupOverdue"}),
@@ -142,6 +146,7 @@ for situation in (
     "an overdue job",
     "old news of a job on one controller",
     "a nearly full database",
+    "a write lock held for minutes",
 ):
     told, expected = SITUATIONS[situation]
     SITUATIONS[f"{situation}, leader not scraped"] = without(0, told), expected | {"HAControllerMemberNotScraped"}

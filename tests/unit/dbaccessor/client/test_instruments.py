@@ -15,6 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from dbaccessor import errors
 from dbaccessor.client import instruments
 from dbaccessor.client.aio.database import Database, Transaction
+from dbaccessor.dqlite.database_load import DatabaseLoad, Load
 from dbaccessor.member.reporting.metrics import Metrics
 from dbaccessor.status import DatabaseSize
 from fakes.fake_node import FakeNode, failure, healthy_leader
@@ -304,10 +305,12 @@ def test_gauges_with_unknown_values_are_omitted():
 
 
 def test_exported_series_match_the_metrics_reference():
-    counted = Metrics(lambda: [DatabaseSize("data", 1, 2)], count_commits=lambda: {"replica": 1})
+    load = Load({"data": DatabaseLoad(1, 0.1, 1, 0.1, 1, 1)})
+    counted = Metrics(lambda: [DatabaseSize("data", 1, 2)], lambda: {"replica": 1}, lambda: load)
+    document = status(member("1", leader=True), **{"write-locks": [{"database": "data", "seconds": 5}]})
     counted.databases["data"]
     counted.refused("epoch")
-    found = {re.sub(r"_(bucket|count|sum)$", "", key[0]) for key in page(counted, status(member("1", leader=True)))}
+    found = {re.sub(r"_(bucket|count|sum)$", "", key[0]) for key in page(counted, document)}
     documented = set(re.findall(r"^\| `((?:juju|ha_controller)\w+)`", PAGE.read_text(), re.MULTILINE))
 
     # What is counted above this package has its own test.
@@ -323,6 +326,12 @@ def test_exported_series_match_the_metrics_reference():
         "ha_controller_workers_",
     )
     assert found == {name for name in documented if not name.startswith(above)}
+
+
+def test_each_database_adds_six_load_series():
+    load = Load({f"database-{n}": DatabaseLoad(1, 0.1, 1, 0.1, 1, 1) for n in range(1000)})
+
+    assert len(page(Metrics(read_load=lambda: load), status())) == len(page(Metrics(), status())) + 6000
 
 
 def test_measuring_a_request_takes_under_50_microseconds():
