@@ -6,16 +6,19 @@ transactions begin and end, and its `Runner` runs the statements.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
+import sqlite3
 import threading
 from collections.abc import Callable, Generator, Iterable, Sequence
 from types import EllipsisType
-from typing import Any, ClassVar, Final, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
 
 from dbaccessor import errors
-from dbaccessor.dbapi import block_steps, exceptions
+from dbaccessor.dbapi import block_steps, conversion, exceptions
 from dbaccessor.dbapi.block import Block
+from dbaccessor.dbapi.counters import LastRowid
 from dbaccessor.dbapi.cursor import Cursor
 from dbaccessor.dbapi.extensions import Extensions
 from dbaccessor.dbapi.own_rules import OwnRules
@@ -26,6 +29,12 @@ from dbaccessor.dbapi.transactions import Session
 from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.support import interruptions
+
+# Libraries recognize a connection by this class. Type checkers don't see it, because our cursors are not sqlite3's.
+if TYPE_CHECKING:
+    _StandardConnection = object
+else:
+    _StandardConnection = sqlite3.Connection
 
 _INTERRUPTED: Final = (
     "this call interrupted another call on the same connection and had no effect: a signal handler should only set a"
@@ -61,13 +70,15 @@ def exclusive[Method: Callable[..., Any]](method: Method) -> Method:
     return cast(Method, locked)
 
 
-class Connection(Extensions):
+class Connection(Extensions, _StandardConnection):
     """A DB-API connection to a replicated database.
 
     Threads may share a connection, and then share its transaction, except for a `transaction` block.
 
     By default, the first write begins a transaction, which lasts until `commit` or `rollback`. With `serializable`, a
     query begins it too. Without a `row_factory`, cursors return `Row` objects, or plain tuples if `named_rows` is off.
+
+    The underlying C connection is closed from the start, so its methods raise an error and cannot open any file.
     """
 
     like_sqlite3 = False
@@ -89,6 +100,7 @@ class Connection(Extensions):
         detect_types: int = 0,
         check_same_thread: bool = False,
     ) -> None:
+        conversion.disable_c_part(self)
         self.named_rows = True
         self.row_factory: Callable[[Any, tuple[Any, ...]], object] | None = None
         self.text_factory: Callable[[bytes], object] = str
@@ -275,6 +287,16 @@ class Connection(Extensions):
     def _query(self, sql: str, *values: str) -> Rows:
         """Run an internal query, which bypasses the program's trace callback and factories."""
         return self._transactions.query_without_snapshot(sql, *values)
+
+    def _read_rowid(self, rowid: LastRowid) -> int:
+        """Return the value of `lastrowid`. As in sqlite3, any thread may read it."""
+        if rowid.tables_with_zero:
+            with contextlib.suppress(exceptions.Error, errors.DbAccessorError):
+                self._check_open(any_thread=True)
+                with self._lock:
+                    if not self._transactions.is_waiting:
+                        return rowid.read(self._transactions.query_without_snapshot) or 0
+        return rowid.nonzero.last_insert_id or 0  # If we cannot check, a real rowid of 0 is the less likely case.
 
     @exclusive
     def _end(self, verb: str) -> None:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import math
 import re
 import sqlite3
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Buffer, Callable, Mapping, Sequence
 from typing import Any, Final
 
 from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError
@@ -18,7 +19,7 @@ from dbaccessor.support import interruptions
 
 Converter = Callable[[bytes], object]
 
-_PLAIN: Final = frozenset({int, float, str, bytes, bool, type(None)})
+_PLAIN: Final = frozenset({int, str, bytes, bool, type(None)})
 _TYPE_IN_NAME: Final = re.compile(r"\[([^][]*)\]")
 _FIRST_WORD: Final = re.compile(r"[^ (]*")
 
@@ -45,9 +46,21 @@ def bind(statement: Statement, given: Parameters) -> tuple[Value, ...]:
 def _adapt(value: object) -> object:
     adapter = sqlite3.adapters.get((type(value), sqlite3.PrepareProtocol))
     if adapter is None:
-        return value if type(value) in _PLAIN else sqlite3.adapt(value, sqlite3.PrepareProtocol, value)
+        if type(value) in _PLAIN:
+            return value
+        return _as_stored(value if type(value) is float else sqlite3.adapt(value, sqlite3.PrepareProtocol, value))
     # sqlite3's own adapters for dates are deprecated. `Statement.bind` gives the same text without a warning.
-    return value if getattr(adapter, "__module__", "") == "sqlite3.dbapi2" else adapter(value)
+    return value if getattr(adapter, "__module__", "") == "sqlite3.dbapi2" else _as_stored(adapter(value))
+
+
+def _as_stored(value: object) -> object:
+    """Convert NaN and arrays as sqlite3 does. It would also store a NumPy integer as a blob, which is rejected here."""
+    if isinstance(value, float):
+        return None if math.isnan(value) else value
+    if isinstance(value, Buffer) and not isinstance(value, str | bytes):
+        view = memoryview(value)
+        return bytes(view) if view.ndim else value
+    return value
 
 
 def plain_name(column: str) -> str:
@@ -115,7 +128,7 @@ def native_cursor(columns: tuple[str, ...]) -> sqlite3.Cursor:
         return cursor
 
 
-def disable_c_part(connection: sqlite3.Connection) -> None:
+def disable_c_part(connection: Any) -> None:
     """Initialize and close a subclass's C base. If it were uninitialized, `sqlite3.Cursor(connection)` would crash."""
     sqlite3.Connection.__init__(connection, ":memory:", check_same_thread=False)
     sqlite3.Connection.close(connection)

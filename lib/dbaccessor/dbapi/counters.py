@@ -45,10 +45,7 @@ class Counters:
     def __init__(self) -> None:
         self.changes = 0
         self.total_changes = 0
-        self.inserted = Result(0, 0)
-        """The result of the last statement that inserted a row. After an upsert that did not, it has no rowid."""
-        self.last_rowid = LastRowid(self.inserted)
-        self._is_after_upsert = False
+        self.last_rowid = LastRowid(Result(0, 0))
         self._unknown: dict[str, str] = {}  # The SQL functions that are rejected, each with the reason.
 
     def forget(self) -> None:
@@ -66,18 +63,10 @@ class Counters:
         self.total_changes += result.rows_affected
         self.changes = result.rows_affected
         self._unknown.pop(counters.CHANGES, None)
-        if statement.verb not in ("INSERT", "REPLACE"):
+        if statement.verb not in ("INSERT", "REPLACE") or not result.rows_affected:
             return False
-        # After a plain insert, an ignored insert shows that row's id, as in sqlite3. After an upsert, it shows none.
-        self._is_after_upsert = statement.is_upsert or (self._is_after_upsert and not result.rows_affected)
-        if self._is_after_upsert and not result._rowid.value:
-            result._rowid.is_absent = True
-            self.inserted = Result(None, 0)
-        if not result.rows_affected:
-            return False
-        has_rowid = result._rowid.value != 0
-        if statement.inserts or has_rowid:
-            self.inserted = result
+        # In a job, an upsert that has only updated reports None.
+        has_rowid = bool(result._rowid.value) if statement.is_upsert else result._rowid.value != 0
         if has_rowid:
             self.last_rowid = LastRowid(result)
             if result._rowid.value is not None:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import functools
 import itertools
+import re
 import sqlite3
+import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Protocol
 
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import PartWithInvalidText, RowsWithValidText, Streamed
 from dbaccessor.dbapi import conversion, iteration
+from dbaccessor.dbapi.counters import LastRowid
 from dbaccessor.dbapi.exceptions import OperationalError, ProgrammingError
 from dbaccessor.dbapi.transactions import Transactions
 from dbaccessor.dqlite.protocol.large_result import LargeRows
@@ -21,7 +24,7 @@ from dbaccessor.sql.values import InvalidText
 
 Description = tuple[tuple[str, None, None, None, None, None, None], ...]
 
-_NO_INSERT = Result(None, 0)
+_EMPTY: Final = re.compile(r"(?:[\s;]|--[^\n]*|/\*.*?\*/)*+", re.DOTALL)
 # An iteration switches to a fast path, the shortcut, after this many rows. For fewer, the setup costs more than it
 # saves.
 _ROWS_BEFORE_SHORTCUT: Final = 8
@@ -42,11 +45,13 @@ class _Connection(Protocol):
     text_factory: Callable[[bytes], object]
     _closed: bool
     _detect_types: int
+    _lock: threading.RLock
     _transactions: Transactions
 
     def _run(self, sql: str, parameters: Parameters) -> tuple[Result, bool]: ...
     def _run_many(self, sql: str, many: Iterable[Parameters]) -> int: ...
     def _run_script(self, script: str) -> None: ...
+    def _read_rowid(self, rowid: LastRowid) -> int: ...
     def _check_open(self) -> None: ...
     def _check_thread(self) -> None: ...
     def _translate(self, error: errors.DbAccessorError) -> Exception: ...
@@ -59,6 +64,7 @@ class Cursor:
     """
 
     _streams = True
+    _last_rowid: LastRowid | None = None
     _rows_iterated = 0  # The number of rows that `_next_row` has returned since the last statement or shortcut.
 
     def __init__(self, connection: _Connection) -> None:
@@ -69,7 +75,6 @@ class Cursor:
         self.arraysize = 1
         self.description: Description | None = None
         self.rowcount = -1
-        self._inserted = _NO_INSERT
         self._rows: Iterator[Any] = iter(())
         self._columns: tuple[str, ...] = ()
         self._converters: list[conversion.Converter | None] = []
@@ -82,18 +87,17 @@ class Cursor:
 
     @property
     def lastrowid(self) -> int | None:
-        return self._inserted.last_insert_id  # Read lazily, because a replay must reproduce a rowid once it is read.
+        # Read lazily, because a replay must reproduce a rowid once it is read.
+        return None if self._last_rowid is None else self._connection._read_rowid(self._last_rowid)
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
         self._clear()
-        result, counts_rows = self._connection._run(sql, parameters)
+        with self._connection._lock:  # Otherwise another thread could insert on this connection first.
+            result, counts_rows = self._connection._run(sql, parameters)
+            if not _EMPTY.fullmatch(sql):
+                self._last_rowid = self._connection._transactions.counters.last_rowid
         self._set_result(result)
         self.rowcount = result.rows_affected if counts_rows else -1
-        # Another thread may have inserted on this connection by now.
-        if result._rowid.is_absent:
-            self._inserted = _NO_INSERT
-        else:
-            self._inserted = result if result._rowid.value else self._connection._transactions.counters.inserted
         return self
 
     def executemany(self, sql: str, many: Iterable[Parameters]) -> Cursor:

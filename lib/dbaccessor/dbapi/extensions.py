@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import functools
+import importlib
 import logging
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final, NoReturn
 
 from dbaccessor.dbapi import built_ins, exceptions, regexp
@@ -43,7 +44,6 @@ class Extensions:
     NotSupportedError = exceptions.NotSupportedError
 
     backup = _unsupported("backup", _EXPORT)
-    iterdump = _unsupported("iterdump", _EXPORT)
     serialize = _unsupported("serialize", _EXPORT)
     deserialize = _unsupported("deserialize", "the database is not in this process; use `dbaccessor import`")
     blobopen = _unsupported("blobopen", f"{REMOTE}; use substr() and UPDATE")
@@ -54,6 +54,12 @@ class Extensions:
 
     _rules: Rules
     _runner: Runner
+
+    def iterdump(self, **options: Any) -> Iterator[str]:
+        """Return the database as SQL text. sqlite3 does that in Python, with ordinary queries."""
+        self._check_open(any_thread=True)
+        lines: Iterator[str] = importlib.import_module("sqlite3.dump")._iterdump(self, **options)
+        return lines
 
     def getlimit(self, category: int, /) -> int:
         self._check_open()

@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import ClassVar, Final
 
 from dbaccessor.dbapi import case_sensitive_like, pragmas
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dbapi.rewriting import Answer, Edit, Rewrite
 from dbaccessor.dbapi.rules import Rules
 from dbaccessor.dqlite.protocol.results import Result
-from dbaccessor.sql import statements
+from dbaccessor.sql import internal_tables, statements, tokens
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.tokens import Token
 
 WAIT_SECONDS: Final = 10
+_MAX_PRAGMA_CHARACTERS: Final = 200
 
 
 class PragmaTables(Rewrite):
@@ -32,6 +33,30 @@ class PragmaTables(Rewrite):
                 pragma = table.removeprefix("pragma_")
                 raise NotSupportedError(f"{table} cannot report this connection's setting: execute PRAGMA {pragma}")
         return ()
+
+
+class PragmaQueries(Answer):
+    """Runs a query in place of each pragma in `queries`."""
+
+    triggers: ClassVar[tuple[str, ...]] = ("data_version", "table_list")
+    queries: ClassVar[Mapping[str, str]] = {
+        # Each write transaction adds a mark.
+        "PRAGMA DATA_VERSION": f"SELECT coalesce(max(mark_number), 0) AS data_version FROM {internal_tables.MARKS}",
+        "PRAGMA TABLE_LIST": f"SELECT * FROM pragma_table_list WHERE name NOT IN ({internal_tables.NAMES})",
+    }
+
+    def __init__(self, rules: Rules) -> None:
+        self._rules = rules
+
+    def result(self, sql: str) -> Result | None:
+        if len(sql) >= _MAX_PRAGMA_CHARACTERS:
+            return None
+        words = " ".join(token.text.upper() for token in tokens.split(sql)).replace("MAIN . ", "")
+        if (query := self.queries.get(words)) is None:
+            return None
+        self._rules.trace.show(sql)
+        self._rules.transactions.expect_write(False)
+        return Result(None, 0, self._rules.transactions.query(query))
 
 
 class PragmaAnswers(Answer):

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.dbapi import case_sensitive_like, counters, dumps, exceptions, pragma_answers, rewriting
+from dbaccessor.dbapi import case_sensitive_like, counters, dumps, exceptions, hidden_tables, pragma_answers, rewriting
 from dbaccessor.dbapi.functions import Functions
 from dbaccessor.dbapi.limits import Limits
 from dbaccessor.dbapi.rewriting import NOTHING, Answer, Edit, Rewrite
@@ -75,7 +75,8 @@ class Preparer:
         return set(map(str.lower, self._functions.names)).union(*triggers)
 
     def _make_answers(self, rules: Rules) -> list[Answer]:
-        return [pragma_answers.PragmaAnswers(rules), dumps.DumpLines(rules.transactions)]
+        pragmas = [pragma_answers.PragmaAnswers(rules), pragma_answers.PragmaQueries(rules)]
+        return [*pragmas, dumps.DumpLines(rules.transactions)]
 
     def _make_rewrites(self, rules: Rules) -> list[Rewrite]:
         transactions = rules.transactions
@@ -85,6 +86,7 @@ class Preparer:
             case_sensitive_like.CaseSensitiveLike(transactions.settings),
             dumps.Unistr(),
             pragma_answers.PragmaTables(),
+            hidden_tables.HiddenTables(),
             *self._functions.substitutes,
         ]
 

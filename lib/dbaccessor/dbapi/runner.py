@@ -43,7 +43,6 @@ class Runner:
 
     _preparer_class = Preparer
     _bind = staticmethod(conversion.bind)
-    _wants_own_rowid = True
 
     def __init__(self, rules: Rules, detect_types: int) -> None:
         self.local_read_session = rules.session if isinstance(rules.session, LocalQueries) else None
@@ -69,8 +68,6 @@ class Runner:
         if statement.kind is Kind.CONTROL:
             rules.control(statement.verb, sql)
             return NOTHING, False
-        if self._wants_own_rowid and statement.is_upsert:
-            statement = statement.with_own_rowid
         if self._wants_types:
             statement = statement.with_types
         if self.functions.names and (callee := self.functions.check_python_call(statement)):

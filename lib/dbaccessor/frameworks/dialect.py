@@ -6,7 +6,6 @@ The alternative scheme `sqlite+dbaccessor` is for programs that choose their SQL
 from __future__ import annotations
 
 import functools
-import sqlite3
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -17,11 +16,10 @@ from sqlalchemy.engine import URL, Connection, Engine
 from sqlalchemy.engine.interfaces import ExecuteStyle
 
 from dbaccessor import dbapi
-from dbaccessor.dbapi import conversion
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.frameworks.async_connection import ThreadedConnection
 from dbaccessor.frameworks.rows_ahead import RowsAhead
-from dbaccessor.sql import column_types, internal_tables
+from dbaccessor.sql import column_types
 
 # As with sqlite3, queries before a transaction's first write run outside it. SERIALIZABLE locks at the first query.
 # READ UNCOMMITTED is the same as READ COMMITTED, as it is for a SQLite file without a shared cache.
@@ -43,17 +41,6 @@ _ARGUMENTS: Final[dict[str, Callable[[str], object]]] = {
     **dict.fromkeys(("foreign_keys", "check_same_thread", "like_sqlite3"), _boolean),
     **dict.fromkeys(("local_reads", "local_transactions"), _boolean),
 }
-
-
-class _Connection(dbapi.Connection, sqlite3.Connection):  # type: ignore[misc]
-    """A subclass of `sqlite3.Connection`, because many event listeners only enable foreign keys for that type.
-
-    The underlying C connection is closed from the start, so it cannot open any file.
-    """
-
-    def __init__(self, *arguments: Any, **options: Any) -> None:
-        conversion.disable_c_part(self)
-        super().__init__(*arguments, **options)
 
 
 def _as_integer(number: str) -> str:
@@ -136,8 +123,6 @@ class Dialect(SQLiteDialect):
         return AsyncDialect
 
     def connect(self, *cargs: Any, **cparams: Any) -> Any:
-        if not cparams.get("like_sqlite3"):
-            cparams.setdefault("factory", _Connection)
         connection = dbapi.connect(*cargs, **cparams)
         connection.named_rows = False
         return connection
@@ -201,12 +186,6 @@ class Dialect(SQLiteDialect):
 
     def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
         return bool(self.get_driver_connection(dbapi_conn).commits_each_write)
-
-    def get_table_names(self, connection: Connection, *args: Any, **kw: Any) -> list[str]:
-        internal_names = {
-            name for name, sql in connection.exec_driver_sql(internal_tables.QUERY) if internal_tables.is_own(sql)
-        }
-        return [name for name in super().get_table_names(connection, *args, **kw) if name not in internal_names]
 
     def _get_server_version_info(self, connection: Connection) -> tuple[int, ...]:
         return tuple(map(int, connection.exec_driver_sql("SELECT sqlite_version()").scalar_one().split(".")))

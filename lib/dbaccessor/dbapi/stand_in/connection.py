@@ -1,18 +1,15 @@
-"""The drop-in connection class, which is also a subclass of `sqlite3.Connection`."""
+"""The drop-in connection class."""
 
 from __future__ import annotations
 
 import _sqlite3  # `redirect` replaces `sqlite3.Cursor`.
 import contextlib
-import importlib
 import sqlite3
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
-from dbaccessor import errors
-from dbaccessor.dbapi import connection, conversion, exceptions
-from dbaccessor.dbapi.counters import LastRowid
+from dbaccessor.dbapi import connection, exceptions
 from dbaccessor.dbapi.stand_in import failures, subclasses
 from dbaccessor.dbapi.stand_in.cursor import Cursor, EmptyDatabase
 from dbaccessor.dbapi.stand_in.rules import Sqlite3Rules
@@ -21,10 +18,7 @@ from dbaccessor.dbapi.transactions import Session
 
 
 class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[misc]
-    """A connection to a replicated database that behaves like a sqlite3 connection.
-
-    The underlying C connection is closed from the start, so its methods raise an error and cannot open any file.
-    """
+    """A connection to a replicated database that behaves like a sqlite3 connection."""
 
     Warning = sqlite3.Warning  # type: ignore[assignment]
     Error = sqlite3.Error  # type: ignore[assignment]
@@ -46,7 +40,6 @@ class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[mis
     def __init__(self, session: Session, **options: Any) -> None:
         if options.get("isolation_level", ...) is ...:
             options["isolation_level"] = ""
-        conversion.disable_c_part(self)
         self._empty_database = EmptyDatabase()
         super().__init__(session, **options)
         self.named_rows = False
@@ -54,22 +47,6 @@ class Connection(connection.Connection, sqlite3.Connection):  # type: ignore[mis
 
     def cursor(self, factory: Callable[[Any], Any] = Cursor) -> Any:  # type: ignore[override]
         return super().cursor(subclasses.rebased(factory, _sqlite3.Cursor, Cursor))
-
-    def iterdump(self, **options: Any) -> Iterator[str]:  # type: ignore[override]
-        """Return the database as SQL text. sqlite3 does that in Python, with ordinary queries."""
-        self._check_open(any_thread=True)
-        lines: Iterator[str] = importlib.import_module("sqlite3.dump")._iterdump(self, **options)
-        return lines
-
-    def _read_rowid(self, rowid: LastRowid) -> int:
-        """Return the value of `lastrowid`. As in sqlite3, any thread may read it."""
-        if rowid.tables_with_zero:
-            with contextlib.suppress(exceptions.Error, errors.DbAccessorError):
-                self._check_open(any_thread=True)
-                with self._lock:
-                    if not self._transactions.is_waiting:
-                        return rowid.read(self._transactions.query_without_snapshot) or 0
-        return rowid.nonzero.last_insert_id or 0  # If we cannot check, a real rowid of 0 is the less likely case.
 
     def _define(self, method: str, name: str, implementation: object, *count: int, **options: bool) -> None:
         """Let sqlite3 validate the definition, so that an invalid one fails now instead of in a query."""

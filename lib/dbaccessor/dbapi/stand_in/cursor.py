@@ -5,18 +5,14 @@ from __future__ import annotations
 import _sqlite3  # `redirect` replaces `sqlite3.Cursor`.
 import contextlib
 import functools
-import re
 import sqlite3
 from typing import Any
 
 from dbaccessor.dbapi import cursor
-from dbaccessor.dbapi.counters import LastRowid
 from dbaccessor.dbapi.exceptions import ProgrammingError
 from dbaccessor.dbapi.stand_in import subclasses
 from dbaccessor.sql import tokens
 from dbaccessor.sql.parameters import Parameters
-
-_EMPTY = re.compile(r"(?:[\s;]|--[^\n]*|/\*.*?\*/)*+", re.DOTALL)
 
 
 class EmptyDatabase(sqlite3.Connection):
@@ -41,7 +37,6 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
     rowcount = -1
 
     _connection: Any = None
-    _last_rowid: LastRowid | None = None
     # A subclass may call `sqlite3.Cursor.fetchall(self)`. That must fail, instead of finding no rows.
     _closed_database: EmptyDatabase | None = None
 
@@ -57,17 +52,10 @@ class Cursor(cursor.Cursor, sqlite3.Cursor):  # type: ignore[misc]
             self._closed_database.close()
         super().__init__(connection)
 
-    @property
-    def lastrowid(self) -> int | None:
-        return None if self._last_rowid is None else int(self._connection._read_rowid(self._last_rowid))
-
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:  # type: ignore[override]
-        self._check_open()
-        with self._connection._lock:
-            super().execute(sql, parameters)
-            if not _EMPTY.fullmatch(sql):
-                self._last_rowid = self._connection._transactions.counters.last_rowid
-            if self._columns:
+        super().execute(sql, parameters)
+        if self._columns:
+            with self._connection._lock:
                 self._name_columns_in_c_part()
         return self
 

@@ -16,8 +16,6 @@ log = logging.getLogger(__name__)
 
 _MAX_CHARACTERS: Final = 200
 _PRAGMAS_AS_QUERIES: Final = {
-    # Each write transaction adds a mark.
-    "PRAGMA DATA_VERSION": f"SELECT coalesce(max(mark_number), 0) AS data_version FROM {internal_tables.MARKS}",
     # A database never shrinks. A cache that evicts until it is small enough, as diskcache does, would stay empty.
     "PRAGMA PAGE_COUNT": (
         "SELECT page_count - freelist_count - (SELECT coalesce(sum(pageno), 0)"
@@ -25,14 +23,13 @@ _PRAGMAS_AS_QUERIES: Final = {
         " AS page_count FROM pragma_page_count, pragma_freelist_count"
     ),
     "PRAGMA FREELIST_COUNT": "SELECT 0 AS freelist_count",
-    "PRAGMA TABLE_LIST": f"SELECT * FROM pragma_table_list WHERE name NOT IN ({internal_tables.NAMES})",
 }
 
 
 class FileStatements(rewriting.Answer):
     """Skips VACUUM, and runs a query in place of each of the pragmas."""
 
-    triggers = ("vacuum", "data_version", "table_list", "page_count", "freelist_count")
+    triggers = ("vacuum", "page_count", "freelist_count")
 
     def __init__(self, rules: Rules) -> None:
         self._trace = rules.trace

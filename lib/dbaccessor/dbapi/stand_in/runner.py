@@ -10,7 +10,7 @@ from typing import Final
 from dbaccessor import errors
 from dbaccessor.dbapi import exceptions, preparation, runner
 from dbaccessor.dbapi.preparation import Prepared
-from dbaccessor.dbapi.rewriting import Answer, Rewrite
+from dbaccessor.dbapi.rewriting import Answer
 from dbaccessor.dbapi.rules import CHANGES_ROWS, Rules
 from dbaccessor.dbapi.stand_in import binding, catalog, failures, file_statements
 from dbaccessor.dbapi.stand_in.rules import Sqlite3Rules
@@ -22,7 +22,7 @@ _LEADING_SEMICOLONS: Final = re.compile(r"(\s*+;)+")
 
 
 class Preparer(preparation.Preparer):
-    """A preparer that also hides our internal tables, and rejects statements with sqlite3's errors."""
+    """A preparer that rejects statements with sqlite3's errors."""
 
     def prepare(self, sql: str) -> Prepared | Result:
         try:
@@ -34,9 +34,6 @@ class Preparer(preparation.Preparer):
 
     def _make_answers(self, rules: Rules) -> list[Answer]:
         return [file_statements.FileStatements(rules), *super()._make_answers(rules)]
-
-    def _make_rewrites(self, rules: Rules) -> list[Rewrite]:
-        return [*super()._make_rewrites(rules), catalog.HiddenTables()]
 
     def _check(self, statement: Statement, sql: str) -> Statement:
         super()._check(statement, sql)
@@ -51,7 +48,6 @@ class Runner(runner.Runner):
     _rules: Sqlite3Rules
     _preparer_class = Preparer
     _bind = staticmethod(binding.bind)
-    _wants_own_rowid = False  # After an upsert that only updates, sqlite3 shows the id of an earlier insert.
 
     def run(self, sql: str, parameters: Parameters, *, in_script: bool = False) -> tuple[Result, bool]:
         self.preparer.limits.check_length(sql)

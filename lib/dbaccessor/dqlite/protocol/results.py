@@ -23,8 +23,6 @@ class Rowid:
 
     value: int | None
     is_read: bool = field(default=False, compare=False)
-    is_absent: bool = field(default=False, compare=False)
-    """Whether a cursor reports None after this statement, instead of the id of the connection's last insert."""
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ import django
 import django.db
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base import client, creation
-from django.db.backends.sqlite3 import base, features, introspection, operations
+from django.db.backends.sqlite3 import base, features, operations
 from django.utils.asyncio import async_unsafe
 from django.utils.functional import cached_property
 
@@ -20,7 +20,6 @@ from dbaccessor import dbapi
 from dbaccessor.dbapi import connecting
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.frameworks.django.schema import SchemaEditor
-from dbaccessor.sql import internal_tables
 from dbaccessor.sql.parameters import Parameters
 
 # Django 6 would size its batches by the parameter limit, and `bulk_update` would then exceed the statement limit.
@@ -56,13 +55,6 @@ class Features(features.DatabaseFeatures):
         return {**super().django_test_skips, **(_QUOTES_IN_JSON_PATHS if is_old else {})}
 
 
-class Introspection(introspection.DatabaseIntrospection):
-    def get_table_list(self, cursor: Any) -> list[Any]:
-        cursor.execute(internal_tables.QUERY)
-        internal_names = {name for name, sql in cursor.fetchall() if internal_tables.is_own(sql)}
-        return [table for table in super().get_table_list(cursor) if table.name not in internal_names]
-
-
 class Operations(operations.DatabaseOperations):
     def _quote_params_for_last_executed_query(self, params: Sequence[object]) -> tuple[object, ...]:
         """Quote values for the debug log. Django would ask the database, which costs a request for each query."""
@@ -90,8 +82,7 @@ class Creation(creation.BaseDatabaseCreation):
 
     def _has_tables(self, name: str) -> bool:
         with contextlib.closing(dbapi.connect(**self.connection.get_connection_params() | {"database": name})) as db:
-            tables = db.execute("SELECT sql FROM sqlite_schema WHERE type = 'table'").fetchall()
-        return not all(internal_tables.is_own(str(table[0])) for table in tables)
+            return db.execute("SELECT 1 FROM sqlite_schema WHERE type = 'table'").fetchone() is not None
 
     def _destroy_test_db(self, test_database_name: str, verbosity: int) -> None:
         cluster = connecting.start(**self.connection.get_connection_params())
@@ -132,7 +123,6 @@ class DatabaseWrapper(base.DatabaseWrapper):
     client_class = Client
     creation_class = Creation
     features_class = Features
-    introspection_class = Introspection
     ops_class = Operations
     SchemaEditorClass = SchemaEditor
     connection: Any

@@ -12,33 +12,24 @@ TABLES = "CREATE TABLE t (id INTEGER PRIMARY KEY, name UNIQUE, n); CREATE TABLE 
 UPSERT = "INSERT INTO t (name) VALUES (?) ON CONFLICT DO UPDATE SET n = 1"
 
 
-@pytest.mark.parametrize("isolation_level", ["", None])
-def test_like_sqlite3_lastrowid_after_an_upsert_is_that_of_sqlite3(empty, isolation_level):
+@pytest.mark.parametrize("like_sqlite3", [False, True])
+@pytest.mark.parametrize(("isolation_level", "upsert"), [("", UPSERT), (None, UPSERT), ("", f"{UPSERT} RETURNING *")])
+def test_lastrowid_after_an_upsert_is_that_of_sqlite3(empty, like_sqlite3, isolation_level, upsert):
     def story(db):
         with contextlib.closing(db):
             db.executescript(TABLES)
             for name in "aaba":
-                yield db.execute(UPSERT, (name,)).lastrowid
+                cursor = db.execute(upsert, (name,))
+                yield cursor.fetchall(), cursor.lastrowid
             db.commit()
             yield db.execute(UPSERT, ("a",)).lastrowid
             yield db.execute("SELECT last_insert_rowid()").fetchone()[0]
 
-    wanted = list(story(sqlite3.connect(":memory:", isolation_level=isolation_level)))
+    expected = list(story(sqlite3.connect(":memory:", isolation_level=isolation_level)))
 
-    assert list(story(dbaccessor.connect(**empty, like_sqlite3=True, isolation_level=isolation_level))) == wanted
-
-
-@pytest.mark.parametrize("autocommit", [True, False])
-@pytest.mark.parametrize("upsert", [UPSERT, f"{UPSERT} RETURNING *"])
-def test_an_upsert_has_a_lastrowid_only_if_it_inserts(empty, autocommit, upsert):
-    with contextlib.closing(dbaccessor.connect(**empty, autocommit=autocommit)) as db:
-        db.executescript(TABLES)
-
-        assert db.execute("INSERT INTO other VALUES (0)").lastrowid == 1
-        assert [db.execute(upsert, [name]).lastrowid for name in "aaba"] == [1, None, 2, None]
-        assert db.execute("SELECT last_insert_rowid()").scalar() == 2
-        assert db.execute(upsert, ["c"]).lastrowid == 3
-        assert db.execute("INSERT OR IGNORE INTO t (name) VALUES ('a')").lastrowid is None
+    assert (
+        list(story(dbaccessor.connect(**empty, like_sqlite3=like_sqlite3, isolation_level=isolation_level))) == expected
+    )
 
 
 def test_an_upsert_with_asyncio_has_an_id_only_if_it_inserts(empty):
@@ -83,5 +74,5 @@ def test_a_trigger_that_is_newer_than_an_upsert_reads_the_id_of_the_last_insert(
             db.commit()
         db.execute("INSERT INTO other (rowid) VALUES (7)")
 
-        assert db.execute(UPSERT, ["a"]).lastrowid is None
+        assert db.execute(UPSERT, ["a"]).lastrowid == 7
         assert db.execute("SELECT a FROM other").scalar() == 7

@@ -288,16 +288,6 @@ def test_a_busy_database_is_locked(connect):
     assert pickle.loads(pickle.dumps(raised.value)).sqlite_errorname == "SQLITE_BUSY"
 
 
-def test_data_version_changes_with_a_commit_of_another_connection(connect):
-    db = connect()
-    before = db.execute("PRAGMA data_version").fetchone()
-    assert db.execute("PRAGMA main.data_version;").fetchone() == before
-
-    connect().execute("CREATE TABLE t (a)")
-
-    assert db.execute("PRAGMA data_version").fetchone() != before
-
-
 @pytest.mark.parametrize("sql", ["ATTACH ':memory:' AS other", "VACUUM INTO 'copy'", "PRAGMA max_page_count = 1"])
 def test_what_only_sqlite3_can_do_is_not_supported(connect, sql):
     with pytest.raises(sqlite3.NotSupportedError):

@@ -130,7 +130,7 @@ async def changed(*arguments):
         "an upsert that inserts a row reports no id",
         "dbaccessor.sql.statements:Statement.is_upsert",
         "False",
-        "tests/functional/dbaccessor/dbapi/test_upserts.py::test_an_upsert_has_a_lastrowid_only_if_it_inserts",
+        "tests/functional/dbaccessor/dbapi/test_upserts.py::test_lastrowid_after_an_upsert_is_that_of_sqlite3",
     ),
     Change(
         "an upsert that only updates reports the id of an earlier statement's row",

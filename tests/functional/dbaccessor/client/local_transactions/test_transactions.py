@@ -66,11 +66,11 @@ def test_a_transaction_sees_each_earlier_commit_of_another_machine(site, monkeyp
             assert obstacle(site.db) is None
 
 
-def test_upsert_has_a_lastrowid_only_if_it_inserts_even_in_a_replay(site):
+def test_the_lastrowid_of_an_upsert_survives_a_replay(site):
     upsert = f"{ADD} ON CONFLICT DO UPDATE SET views = 1"
     with site.db.transaction():
         assert site.db.execute("INSERT INTO history (rowid) VALUES (2)").lastrowid == 2
-        assert [site.db.execute(upsert, [title]).lastrowid for title in ("news", "home")] == [2, None]
+        assert [site.db.execute(upsert, [title]).lastrowid for title in ("news", "home")] == [2, 2]
         assert obstacle(site.db) is None
         site.db._session.transaction.replayable.connection.close()
 
@@ -227,15 +227,16 @@ def test_a_python_function_reads_the_writes_of_its_transaction(site):
     assert site.titles() == ["home", "news"]
 
 
-def test_python_function_never_overrides_a_builtin_in_a_write(site):
-    called = []
-    site.db.create_function("quote", 1, called.append, deterministic=True)
+def test_a_later_use_of_an_overridden_built_in_is_rejected_on_the_replica(site):
+    calls = []
+    site.db.create_function("quote", 1, calls.append, deterministic=True)
     site.remote.executescript("ALTER TABLE page ADD quoted AS (quote(title))")
-    with site.db.transaction():
-        site.db.execute("SELECT quote(1)")
-        assert site.db.execute(f"{ADD} RETURNING quoted", ("news",)).scalar() == "'news'"
 
-    assert called == [1]
+    for sql in ("SELECT quote(1), quoted FROM page", "UPDATE page SET title = 'news' RETURNING quoted"):
+        with pytest.raises(dbapi.NotSupportedError, match="page would keep using"), site.db.transaction():
+            site.db.execute(sql)
+
+    assert (calls, site.titles()) == ([], ["home"])
 
 
 def test_the_option_leaves_transactions_to_the_leader(site, round_trips):

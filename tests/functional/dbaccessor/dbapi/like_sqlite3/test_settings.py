@@ -69,7 +69,7 @@ def test_unsupported_features_explain_why(db, connect):
     db.create_function("regexp", 2, lambda pattern, text: bool(re.match(pattern, text)))
     db.create_collation("nocase", lambda a, b: 0)
     for call in (
-        *(db.iterdump, db.interrupt, lambda: db.set_authorizer(print), lambda: connect(uri=True)),
+        *(db.serialize, db.interrupt, lambda: db.set_authorizer(print), lambda: connect(uri=True)),
         *(lambda: connect(factory=sqlite3.Connection), lambda: db.setlimit(sqlite3.SQLITE_LIMIT_COLUMN, 1)),
         *(lambda: db.execute("SELECT lower('ß')"), lambda: db.execute("SELECT 'ab' REGEXP 'b'")),
         *(lambda: db.execute("SELECT 1 ORDER BY 1 COLLATE nocase"), lambda: db.execute("PRAGMA count_changes = 1")),
