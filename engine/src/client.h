@@ -30,6 +30,7 @@ enum path { PATH_LEADER, PATH_MOVED, PATH_REPLICA, PATH_SHARED, PATH_COUNT };
 #define MAX_GUESTS 63
 #define MAX_OUTCOME_BYTES 200
 #define CHANGES_FUNCTION "ha_controller_has_changes"
+#define COUNT_FUNCTION "ha_controller_shared_count"
 #define OUTCOME_FUNCTION "ha_controller_shared_outcome"
 
 /* A client's part in a shared commit, until its request is answered. It belongs to shared_commit.c. */
@@ -67,6 +68,8 @@ struct client {
 	bool has_own_settings; /* A pragma or a temporary object may change what a statement does. */
 	bool is_declared_writer;
 	bool forgets_rowid;
+	bool reads_indirect_changes;
+	int64_t unreported_changes; /* The growth of total_changes() since its last row count. */
 	bool reads_sized_text;
 	const struct time_zone *time_zone; /* NULL unless the client has declared one. */
 	/* A refusal has rolled its transaction back, and it has sent no BEGIN, COMMIT, ROLLBACK or SAVEPOINT since. */
@@ -84,6 +87,7 @@ struct client {
 	/* That of the shared write that runs, if it has RETURNING. Without a mark, it stays until the next one. */
 	char outcome[MAX_OUTCOME_BYTES];
 	int outcome_bytes;
+	uint64_t shared_count; /* The row count of the shared write that runs. */
 
 	/* These belong to the thread of the loop (client_threads.c). */
 	queue thread_queue;
@@ -129,6 +133,8 @@ void client_transactions_end(struct client *client, bool is_committed);
 
 /* shared_commit.c. This is OUTCOME_FUNCTION. A client also learns from its existence that the node shares commits. */
 void shared_commit_report_outcome(sqlite3_context *context, int count, sqlite3_value **arguments);
+/* This is COUNT_FUNCTION. */
+void shared_commit_report_count(sqlite3_context *context, int count, sqlite3_value **arguments);
 /* Call the others on the thread of the loop. */
 bool shared_commit_is_asked(const struct client *client);
 /* Set `host->work` for a request that has got the write lock. Return what to call after that work, instead of `done`. */
@@ -164,6 +170,16 @@ static inline int client_sql_run_own(struct client *client, sqlite3 *db, const c
 	int code = sqlite3_exec(db, sql, NULL, NULL, NULL);
 	client->runs_own_sql = false;
 	return code;
+}
+
+/* Return a statement's row count. For our own clients, its upper half has the rows that triggers and foreign keys have
+ * changed. lib/dbaccessor/dqlite/protocol/results.py reads that. */
+static inline uint64_t client_row_count(const struct client *client, uint64_t changes, int64_t total_changes)
+{
+	int64_t indirect_changes = total_changes - (int64_t)changes;
+	bool fits = changes <= INT32_MAX && indirect_changes > 0 && indirect_changes < 1 << 30;
+
+	return client->reads_indirect_changes && fits ? changes | (uint64_t)indirect_changes << 32 : changes;
 }
 
 static inline bool holds_write_lock(const struct client *client)

@@ -130,8 +130,12 @@ static int run_within_budget(struct raft_io_async_work *work)
 	client->has_lost_transaction &= !is_in_transaction;
 	bool relies_on_transaction = is_in_transaction || client->has_lost_transaction;
 	budget_enter(client->account, db, &exec->leader->aborting);
+	int64_t earlier_changes = sqlite3_total_changes64(db);
 	int result = has_expected_lock(exec) && refresh_schema(exec) ? client->work(work) : SQLITE_ERROR;
 	budget_suspend();
+	if (client->work != series_run) { /* A series reports its own changes. */
+		client->unreported_changes += sqlite3_total_changes64(db) - earlier_changes;
+	}
 	if (client->account->refusal != NOT_REFUSED) {
 		/* SQLite may have undone all, a part or nothing, and may report another error, or none. */
 		result = SQLITE_NOMEM;
@@ -183,7 +187,11 @@ static void on_tick(struct gateway *gateway)
 
 static void on_count(struct gateway *gateway, uint64_t *last_insert_id, uint64_t *rows_affected)
 {
-	shared_commit_count(gateway->host, last_insert_id, rows_affected);
+	struct client *client = gateway->host;
+
+	*rows_affected = client_row_count(client, *rows_affected, client->unreported_changes);
+	client->unreported_changes = 0;
+	shared_commit_count(client, last_insert_id, rows_affected);
 }
 
 static void on_committed(const char *database, size_t bytes, uint64_t milliseconds)
@@ -260,6 +268,7 @@ static void on_explain(struct gateway *gateway, int *code, const char **message)
 {
 	struct client *client = gateway->host;
 
+	client->unreported_changes = 0;
 	shared_commit_explain(client, code, message);
 	if (*code == SQLITE_NOMEM) {
 		explain_refusal(client, code, message);

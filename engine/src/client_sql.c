@@ -102,6 +102,8 @@ static void take_writer_token(sqlite3_context *context, int count, sqlite3_value
 static void report_protocol(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
 	(void)count, (void)arguments;
+	struct client *client = sqlite3_user_data(context);
+	client->reads_indirect_changes = true;
 	sqlite3_result_int(context, 1);
 }
 
@@ -186,6 +188,7 @@ static const struct {
 	{ "ha_controller_columns", 2, describe_columns },
 	{ "ha_controller_check_deferred", 0, check_deferred },
 	{ CHANGES_FUNCTION, 0, report_changes },
+	{ COUNT_FUNCTION, 0, shared_commit_report_count },
 	{ OUTCOME_FUNCTION, 0, shared_commit_report_outcome },
 	{ "ha_controller_set_rowid", 1, set_rowid },
 	{ "ha_controller_admit_reader", 0, admit_reader },
@@ -199,6 +202,7 @@ int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
 	client->max_pages = max_pages;
 	client->is_declared_writer = false;
 	client->forgets_rowid = false;
+	client->reads_indirect_changes = false;
 	client->reads_sized_text = false;
 	client->time_zone = NULL;
 	client->has_own_settings = false;

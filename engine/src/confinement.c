@@ -31,7 +31,7 @@ static const char *const SETTINGS[] = {
 };
 /* fts3_tokenizer() takes an address in memory. optimize() writes within a query, which is not replicated. */
 static const char *const DENIED_FUNCTIONS[] = { "fts3_tokenizer", "load_extension", "optimize", NULL };
-static const char *const FUNCTIONS_OF_MARKS[] = { CHANGES_FUNCTION, OUTCOME_FUNCTION, NULL };
+static const char *const FUNCTIONS_OF_MARKS[] = { CHANGES_FUNCTION, COUNT_FUNCTION, OUTCOME_FUNCTION, NULL };
 
 static bool is_among(const char *name, const char *const *names)
 {

@@ -25,6 +25,7 @@ struct transaction {
 	struct changes changes;
 	int64_t last_rowid;
 	int64_t changed_rows;
+	int64_t total_changes; /* This includes triggers and foreign key actions. */
 	int dependencies;
 	bool violates_deferred_keys;
 	bool is_open;
@@ -48,17 +49,6 @@ EXPORT int dbaccessor_transaction_begin(struct handle *h, struct transaction *t)
 	return inputs_record(db, &t->recording);
 }
 
-/* Call this before an upsert. If that only updates, it then reports 0, and not the rowid of an earlier insert. */
-EXPORT int dbaccessor_transaction_clear_rowid(struct handle *h)
-{
-	sqlite3 *db = local_query_database(h);
-	if (db == NULL) {
-		return SQLITE_MISUSE;
-	}
-	sqlite3_set_last_insert_rowid(db, 0);
-	return SQLITE_OK;
-}
-
 /* Do what dbaccessor_query_run does with a new request, within the limits of `t`. Then update `t`. */
 EXPORT int dbaccessor_transaction_run(struct handle *h, struct transaction *t, const unsigned char *request,
 				      int max_rows)
@@ -69,6 +59,7 @@ EXPORT int dbaccessor_transaction_run(struct handle *h, struct transaction *t, c
 	}
 	int64_t earlier_digest = t->changes.digest;
 	int64_t earlier_rowid = sqlite3_last_insert_rowid(db);
+	int64_t earlier_changes = sqlite3_total_changes64(db);
 	t->recording.size = 0;
 	t->recording.used = 0;
 
@@ -92,6 +83,7 @@ EXPORT int dbaccessor_transaction_run(struct handle *h, struct transaction *t, c
 		t->last_rowid = sqlite3_last_insert_rowid(db);
 		t->has_set_rowid = t->last_rowid != earlier_rowid;
 		t->changed_rows = sqlite3_changes(db);
+		t->total_changes = sqlite3_total_changes64(db) - earlier_changes;
 		t->violates_deferred_keys = dbaccessor_violates_deferred_keys(db);
 	}
 	return code;

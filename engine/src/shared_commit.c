@@ -112,6 +112,13 @@ void shared_commit_report_outcome(sqlite3_context *context, int count, sqlite3_v
 	sqlite3_result_blob(context, host->outcome, host->outcome_bytes, SQLITE_TRANSIENT);
 }
 
+void shared_commit_report_count(sqlite3_context *context, int count, sqlite3_value **arguments)
+{
+	(void)count, (void)arguments;
+	const struct client *host = sqlite3_user_data(context);
+	sqlite3_result_int64(context, (int64_t)host->shared_count);
+}
+
 static int run_statement(struct client *host, sqlite3_stmt *statement, struct tuple_decoder *values)
 {
 	if (statement == NULL) {
@@ -130,6 +137,7 @@ static int run_statements(struct client *host, struct client *client)
 	struct cursor cursor = client->gateway->req->cursor; /* The decoder of a request without values has none. */
 	uint64_t limit_milliseconds;
 	const char *sql = parse(client, &limit_milliseconds);
+	int64_t earlier_changes = sqlite3_total_changes64(host->db);
 	int code = SQLITE_DONE;
 
 	values.cursor = &cursor;
@@ -145,7 +153,9 @@ static int run_statements(struct client *host, struct client *client)
 		sqlite3_finalize(statement);
 		if (is_first) {
 			client->share.last_insert_id = (uint64_t)sqlite3_last_insert_rowid(host->db);
-			client->share.rows_affected = (uint64_t)sqlite3_changes(host->db);
+			host->shared_count = client_row_count(client, (uint64_t)sqlite3_changes(host->db),
+							      sqlite3_total_changes64(host->db) - earlier_changes);
+			client->share.rows_affected = host->shared_count;
 		}
 	}
 	host->runs_shared_sql = false;

@@ -32,14 +32,22 @@ class SocketChannel:
 
     def ask(self, step: Step, sql: str = "", values: tuple[Value, ...] = ()) -> Result:
         response, returned = self._ask(step, sql, messages.encode_values(values))
-        return Result(last_insert_id=response["id"], rows_affected=response["count"], returned=returned)
+        return Result(response["id"], response["count"], returned, _indirect_changes=response.get("indirect", 0))
 
     def repeat(self, series: Repeated) -> SeriesResult:
         response, returned = self._ask("repeat", series.sql, list(map(messages.encode_values, series.rows)))
         counts, returned_counts, failure = response["steps"]
         error = None if failure is None else _decode_error(failure)
         assert error is None or isinstance(error, errors.Refused)
-        return SeriesResult(response["id"], response["count"], returned, tuple(counts), returned_counts, error=error)
+        return SeriesResult(
+            response["id"],
+            response["count"],
+            returned,
+            tuple(counts),
+            returned_counts,
+            error=error,
+            _indirect_changes=response["indirect"],
+        )
 
     def _ask(self, step: Step, sql: str, values: object) -> tuple[dict[str, Any], Rows]:
         request = messages.encode_line([step, sql, values])

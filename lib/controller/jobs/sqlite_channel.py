@@ -70,6 +70,7 @@ def _run_step(connection: sqlite3.Connection, step: Step, sql: str, values: tupl
 
 def _run_statement(connection: sqlite3.Connection, sql: str, values: tuple[Value, ...]) -> Result:
     statement = statements.read(sql)
+    earlier_changes = connection.total_changes
     cursor = connection.execute(sql, statement.as_given(values))
     columns = tuple(column[0] for column in cursor.description or ())
     returned = Rows(columns=columns, rows=tuple(cursor))
@@ -78,7 +79,8 @@ def _run_statement(connection: sqlite3.Connection, sql: str, values: tuple[Value
         rows_affected = connection.execute("SELECT changes()").fetchone()[0]
     has_inserted = statement.verb in ("INSERT", "REPLACE") and rows_affected > 0
     last_insert_id = cursor.lastrowid if has_inserted else None
-    return Result(last_insert_id=last_insert_id, rows_affected=rows_affected, returned=returned)
+    indirect_changes = connection.total_changes - earlier_changes - rows_affected
+    return Result(last_insert_id, rows_affected, returned, _indirect_changes=indirect_changes)
 
 
 def apply_patches(file: Path, patches: tuple[tuple[str, str], ...]) -> None:

@@ -166,7 +166,7 @@ class _JobStream:
         for rows in itertools.batched(result.returned.rows, _ROWS_PER_LINE):
             await self._send([messages.encode_values(row) for row in rows])
         response: dict[str, object] = {"id": result.last_insert_id, "count": result.rows_affected}
-        response["columns"] = result.returned.columns
+        response.update(columns=result.returned.columns, indirect=result._indirect_changes)
         if isinstance(result, series.SeriesResult):
             response["steps"] = result.counts, result.returned_counts, result.error and _encode_error(result.error)
         await self._send(response)

@@ -160,7 +160,7 @@ class Connection(Extensions, _StandardConnection):
 
     @property
     def total_changes(self) -> int:
-        """The number of rows changed by this connection's statements, excluding triggers and foreign key actions."""
+        """The number of rows changed by this connection's statements, including triggers and foreign key actions."""
         self._check_open(any_thread=True)
         return self._transactions.counters.total_changes
 

@@ -60,7 +60,7 @@ class Counters:
 
     def note(self, statement: Statement, result: Result) -> bool:
         """Record a successful statement that `counts_rows`. Return whether the node reported a new rowid."""
-        self.total_changes += result.rows_affected
+        self.total_changes += result.rows_affected + result._indirect_changes
         self.changes = result.rows_affected
         self._unknown.pop(counters.CHANGES, None)
         if statement.verb not in ("INSERT", "REPLACE") or not result.rows_affected:

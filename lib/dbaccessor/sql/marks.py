@@ -80,7 +80,14 @@ class Mark:
         """The values for FIND."""
         return self.anchor.number, self.anchor.id, self.id
 
-    def insert(self, *, void: bool = False, inserted: str = "last_insert_rowid()", if_changed: bool = False) -> str:
+    def insert(
+        self,
+        *,
+        void: bool = False,
+        changed: str = "changes()",
+        inserted: str = "last_insert_rowid()",
+        if_changed: bool = False,
+    ) -> str:
         """Return the statements that insert the mark, with the counts of the statement before them.
 
         With `if_changed`, a transaction that has changed nothing gets no mark, because repeating it does no harm.
@@ -92,7 +99,7 @@ class Mark:
             earlier = f"mark_number > {self.after[0]} AND mark_id = {self.after[2]} AND changed IS NOT NULL"
             is_free += f" AND EXISTS (SELECT 1 FROM {MARKS} WHERE {earlier})"
         both_marks = f"mark_number >= {number} AND mark_id IN ({anchor_id}, {self.id})"
-        counts = "NULL, NULL" if void else f"changes(), {inserted}"
+        counts = "NULL, NULL" if void else f"{changed}, {inserted}"
         is_needed = f"{CHANGES_FUNCTION}()" if if_changed else "1"
         # INSERT … SELECT would open a savepoint. A full-text index then writes its pages, which overwrites changes().
         # So a mark that is not needed gets the number of the newest one, and that conflict skips it.

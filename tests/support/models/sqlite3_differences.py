@@ -52,11 +52,6 @@ def _has_stale_counters(it):
     return (it.aspect == "new changes" and has_failed) or (it.aspect == "counters" and (has_failed or has_ignored))
 
 
-def _omits_cascades(it):
-    is_lower = it.aspect == "new changes" and int(it.ours[it.aspect]) < int(it.theirs[it.aspect])
-    return is_lower and re.search("DELETE FROM item|OR REPLACE", it.call)
-
-
 def _has_failed_in_part(it):
     is_refused = "OR FAIL" in it.call and "IntegrityError" in it.theirs["result"]
     return is_refused and it.aspect in ("content", "has committed") and it.theirs["db.in_transaction"] == "False"
@@ -131,7 +126,6 @@ DIFFERENCES = {
     "nul-in-text": Difference(_refused("text with NUL"), ["cursor.execute('SELECT ?', ['a\\0b']).fetchall()"]),
     "pragmas": Difference(_refused("PRAGMA .* is always"), _sql("PRAGMA ignore_check_constraints = ON")),
     "data-version": Difference(_calls("data_version"), [f"{_VERSION} == block(db, {_DELETE!r}) + {_VERSION}"]),
-    "total-changes": Difference(_omits_cascades, _sql("PRAGMA foreign_keys = ON", "DELETE FROM item WHERE id = 1")),
     "counters": Difference(_has_stale_counters, _sql("INSERT INTO item (name) VALUES ('new'), ('a')")),
     "eager-queries": Difference(_calls(").rowcount"), [f"cursor.execute('{_DELETE} RETURNING name').rowcount"]),
     "snapshots": Difference(_refused("snapshot was lost"), [*_sql("BEGIN"), _lose_leader, *_sql("SELECT * FROM tag")]),

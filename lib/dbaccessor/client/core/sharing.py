@@ -6,7 +6,7 @@ blob of NUL-separated parts: the rows' integers followed by the rowid, and then 
 For example, with a time limit of 30 s, `INSERT INTO t (x) VALUES ('a'), ('b') RETURNING id` is sent as one request:
 
     BEGIN IMMEDIATE; SHARE 30000 INSERT INTO t (x) VALUES ('a'), ('b') RETURNING id;
-    INSERT INTO schema_commit_mark VALUES (<number>, <id>, changes(), ha_controller_shared_outcome())
+    INSERT INTO schema_commit_mark VALUES (<number>, <id>, ha_controller_shared_count(), ha_controller_shared_outcome())
 
 There is no COMMIT, because the node adds the other pending writes and then commits. If the new rows have the ids 7 and
 8, the mark records 2 changes and the blob `7 8 8<NUL>id<NUL>INTEGER`, from which `read_result` rebuilds the result.
@@ -24,7 +24,7 @@ from dbaccessor.client.core.route import Route
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call, Query, encode
-from dbaccessor.dqlite.protocol.results import Result, Rows, TypedResult
+from dbaccessor.dqlite.protocol.results import Result, Rows
 from dbaccessor.sql import tokens
 from dbaccessor.sql.marks import Mark
 from dbaccessor.sql.statements import Statement
@@ -35,6 +35,7 @@ LOCK_WAIT_SECONDS: Final = 1.0
 _SQLITE_FORMAT: Final = 24
 _MAX_UNSHARED: Final = 1000
 SHARING_FUNCTION: Final = "ha_controller_shared_outcome"  # See engine/src/shared_commit.c.
+_COUNT_FUNCTION: Final = "ha_controller_shared_count"  # Unlike changes(), it includes the indirect changes.
 _LAST_OUTCOME: Final = Query(f"SELECT {SHARING_FUNCTION}()")
 
 
@@ -52,6 +53,7 @@ async def commit(
     """
     returning = call.statement.returning
     mark_sql = mark.insert(
+        changed=f"{_COUNT_FUNCTION}()" if connection.protocol else "changes()",
         inserted=f"{SHARING_FUNCTION}()" if returning else "last_insert_rowid()",
         if_changed=mark.after is None,  # Within a chain, the next write needs this mark.
     )
@@ -109,6 +111,4 @@ def read_result(statement: Statement, marked: wire.Result) -> Result:
     names = tuple(texts[::2])
     rows = tuple(itertools.batched(values, len(names)))
     result = Result.of(statement, wire.Result(rowid, marked.rows_affected), Rows(names, rows))
-    if statement.wants_types:
-        return TypedResult(result.last_insert_id, result.rows_affected, result.returned, tuple(texts[1::2]))
-    return result
+    return result._with_types(tuple(texts[1::2])) if statement.wants_types else result

@@ -57,6 +57,7 @@ class State(ctypes.Structure):
         ("changes", Changes),
         ("last_rowid", c_int64),
         ("changed_rows", c_int64),
+        ("total_changes", c_int64),
         ("dependencies", c_int),
         ("violates_deferred_keys", c_bool),
         ("is_open", c_bool),
@@ -86,9 +87,6 @@ class EngineOverlay(EngineSqlite):
     def note_begin(self) -> None:
         """Reset `state`. Call this after BEGIN, and after a query that has loaded the current schema."""
         self._check(self._engine.dbaccessor_transaction_begin(self._pointer, self._state_pointer))
-
-    def clear_rowid(self) -> None:
-        self._check(self._engine.dbaccessor_transaction_clear_rowid(self._pointer))
 
     def run_whole(self, sql: str, values: tuple[Value, ...], max_rows: int) -> tuple[Part, tuple[str, ...]]:
         """Run a statement to completion, and update `state`. Return its rows and column names.

@@ -25,7 +25,7 @@ from dbaccessor.client.local_transactions.leader_requests import Effect, Grant
 from dbaccessor.dqlite import udf_loader
 from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.calls import Call
-from dbaccessor.dqlite.protocol.results import NO_ROWS, Result, TypedResult
+from dbaccessor.dqlite.protocol.results import INDIRECT_SHIFT, NO_ROWS, Result
 from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.support import interruptions
@@ -245,8 +245,6 @@ class Overlay:
         is_query = call.statement.kind is Kind.READ
         # A query may use the functions of frameworks, as a local read does. But the leader lacks the program's own.
         may_call_python = is_query and not self._definitions
-        if call.statement.wants_own_rowid:
-            self._sqlite.clear_rowid()  # A statement that reads the rowid moves to the leader.
         began_at = time.thread_time()
         self._guard.cpu_deadline = began_at + (MAX_CPU_SECONDS if is_query else self._cpu_seconds_left)
         self._guard.may_call_python = may_call_python
@@ -316,8 +314,8 @@ class Overlay:
         if columns:
             rows_class = Rows if isinstance(rows, PartWithInvalidText) else RowsWithValidText
             returned = rows_class(columns, tuple(rows))
-        result = Result.of(statement, wire.Result(self._state.last_rowid, self._state.changed_rows), returned)
-        if statement.wants_types:
-            types = self._sqlite.declared_types()
-            return TypedResult(result.last_insert_id, result.rows_affected, returned, types)
-        return result
+        state = self._state
+        indirect_changes = max(0, state.total_changes - state.changed_rows)
+        row_count = state.changed_rows | indirect_changes << INDIRECT_SHIFT
+        result = Result.of(statement, wire.Result(state.last_rowid, row_count), returned)
+        return result._with_types(self._sqlite.declared_types()) if statement.wants_types else result

@@ -13,7 +13,7 @@ from dbaccessor import errors
 from dbaccessor.dqlite.protocol import pipeline, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import encode
-from dbaccessor.dqlite.protocol.results import Result, Rows
+from dbaccessor.dqlite.protocol.results import INDIRECT_SHIFT, Result, Rows
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.sql import tokens
 
@@ -67,7 +67,7 @@ async def _write_query_and_commit(connection: BaseConnection, requests: bytes) -
     if isinstance(rows, errors.DbAccessorError):
         raise errors.Indefinite(f"the batch was committed, but its result did not arrive: {rows}") from rows
     counts = connection.expect(response, wire.Result, changes=True)
-    return Result(counts.last_insert_id, counts.rows_affected), rows
+    return Result(counts.last_insert_id, counts.rows_affected % (1 << INDIRECT_SHIFT)), rows
 
 
 async def _read_rows(connection: BaseConnection) -> Rows | errors.DbAccessorError:

@@ -21,7 +21,7 @@ from typing import Any, Final
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import MEMBERS, Call, encode_query
-from dbaccessor.dqlite.protocol.results import Result, Sink, TypedResult
+from dbaccessor.dqlite.protocol.results import Result, Sink
 from dbaccessor.dqlite.protocol.upserts import PreviousRowid
 from dbaccessor.dqlite.protocol.wire import Member
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
@@ -102,9 +102,7 @@ async def _read_types(
     await connection.read_rows(rows.extend)
     if not isinstance(outcome, Result):
         return outcome
-    return TypedResult(
-        outcome.last_insert_id, outcome.rows_affected, outcome.returned, result_columns.decode(rows[0][0])
-    )
+    return outcome._with_types(result_columns.decode(rows[0][0]))
 
 
 async def _read_success(connection: WireConnection, requests: Requests) -> None:

@@ -12,6 +12,8 @@ from dbaccessor.sql.statements import Statement
 
 MAX_RESULT_BYTES = 64 << 20
 NO_ROWS = Rows((), ())
+# Above this bit, a node's row count has the rows that triggers and foreign keys have changed (engine/src/client.h).
+INDIRECT_SHIFT = 32
 
 # libdqlite 1.18.1 responds to a query without columns with this failure message, although it has executed the query.
 NO_COLUMNS = "not an error"
@@ -38,13 +40,19 @@ class Result:
     last_insert_id: int | None
     rows_affected: int
     returned: Rows = field(default=NO_ROWS, repr=False)
+    _indirect_changes: int = field(default=0, repr=False, compare=False, kw_only=True)
 
     @classmethod
     def of(cls, statement: Statement, answer: wire.Result, returned: Rows = NO_ROWS) -> Result:
         # The node repeats an earlier row count or insert id if this statement sets none. Discard such stale values.
-        affected = answer.rows_affected if statement.counts_rows else 0
+        indirect_changes, affected = divmod(answer.rows_affected if statement.counts_rows else 0, 1 << INDIRECT_SHIFT)
         has_rowid = affected and (statement.inserts or statement.wants_rowid)
-        return cls(answer.last_insert_id if has_rowid else None, affected, returned)
+        return cls(answer.last_insert_id if has_rowid else None, affected, returned, _indirect_changes=indirect_changes)
+
+    def _with_types(self, types: tuple[str, ...]) -> TypedResult:
+        return TypedResult(
+            self._rowid.value, self.rows_affected, self.returned, types, _indirect_changes=self._indirect_changes
+        )
 
     @property
     def _rowid(self) -> Rowid:

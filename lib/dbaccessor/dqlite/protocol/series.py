@@ -40,7 +40,6 @@ class SeriesResult(Result):
     - `counts` and `returned_counts`: how many rows each successful step has changed and returned
     - `error`: the error of the step after those. Only if it `ends_transaction` are the earlier steps undone.
     - `length`: how many characters of a script have run, including the statement that has failed
-    - `total_changes`: the growth of SQLite's `total_changes()`, which includes triggers and foreign key actions
     """
 
     counts: tuple[int, ...] = ()
@@ -49,7 +48,6 @@ class SeriesResult(Result):
     error: errors.Refused | None = None
     ends_transaction: bool = False
     length: int = 0
-    total_changes: int = 0
 
     @property
     def step_count(self) -> int:
@@ -167,7 +165,7 @@ async def run(connection: WireConnection, series: Series, seconds: float) -> Ser
         error,
         error is not None and not steps.is_in_transaction,
         len(series.sql.encode()[: steps.script_bytes].decode(errors="replace")),
-        steps.total_changes,
+        _indirect_changes=steps.total_changes - sum(steps.counts),
     )
 
 

@@ -11,7 +11,7 @@ from clusters.embedded_members import Members
 from dbaccessor import errors
 from dbaccessor.client.core import marking
 from dbaccessor.client.sync.connection import run_blocking
-from dbaccessor.dqlite.protocol import wire
+from dbaccessor.dqlite.protocol import results, wire
 from dbaccessor.embedded import launcher
 from dbaccessor.sql.marks import Mark
 
@@ -128,7 +128,8 @@ def test_a_full_text_index_takes_part(leader):
 
     answers = leader.together(ADD, "INSERT INTO words SELECT 'one' WHERE total_changes() > 0")
 
-    assert answers == [ONE_ROW, wire.Result(1, 1)]
+    shadow_rows = 2 << results.INDIRECT_SHIFT
+    assert answers == [ONE_ROW, wire.Result(1, 1 | shadow_rows)]
     assert leader.db.execute("SELECT rowid FROM words ('one')").fetchall() == [(1,)]
     leader.db.execute("DROP TABLE words")
 

@@ -46,3 +46,13 @@ def test_scripts_and_rows_leave_the_same_on_the_replica_and_on_the_leader(site, 
     site.db.commit()
 
     assert not list(batches.problems(site.remote.execute(batches.SUMMARY).fetchall(), ["leader", "replica"], []))
+
+
+def test_total_changes_includes_triggers_and_cascades_on_the_replica(site):
+    with site.db.transaction():
+        earlier_changes = site.db.total_changes
+        site.db.executemany("INSERT INTO tag (page, name) VALUES (1, ?)", [("a",), ("b",)])
+        assert site.db.execute("UPDATE page SET title = 'start'").rowcount == 1
+        assert site.db.execute("DELETE FROM page").rowcount == 1
+
+        assert (site.db.total_changes - earlier_changes, obstacle(site.db)) == (2 + 2 + 3, None)
