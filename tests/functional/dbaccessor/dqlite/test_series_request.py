@@ -98,9 +98,8 @@ def test_callers_rowid_applies_until_the_transaction_has_its_own(link):
 
 def test_step_that_exceeds_the_stack_limit_rolls_the_transaction_back(link):
     link.run(INSERT, "a")
-    tables = ", ".join(f"c{n + 1} AS (SELECT * FROM c{n})" for n in range(30_000))
 
-    failure = send(link, f"WITH c0 AS (SELECT 1), {tables} INSERT INTO log SELECT * FROM c30000", 1)
+    failure = send(link, f"INSERT INTO log VALUES {'(random()), ' * 15_000}(1), (2)", 1)
 
     assert "stack" in failure.message
     assert not send(link, "", 0).is_in_transaction

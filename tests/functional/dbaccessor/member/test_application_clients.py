@@ -18,6 +18,7 @@ from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.network.tls import grants
 from dbaccessor.sql import marks
 from dbaccessor.support.write_locks import Origin
+from injection import request_counts
 from samples.certificate_authority import put
 
 
@@ -33,6 +34,15 @@ def test_the_asynchronous_client_writes_and_reads(shop):
             return (await database.read("SELECT * FROM t")).scalar()
 
     assert asyncio.run(play()) == 1
+
+
+def test_the_proxy_passes_a_series(shop, monkeypatch):
+    with contextlib.closing(dbaccessor.connect(tls=shop.folder, database=shop.database)) as db:
+        db.execute("CREATE TABLE t (n)")
+        requests = request_counts.watch(monkeypatch)
+
+        assert db.executemany("INSERT INTO t VALUES (?)", [(n,) for n in range(1000)]).rowcount == 1000
+        assert len(requests) < 100
 
 
 def test_sqlalchemy_reflects_migrates_and_searches(shop, stack):
