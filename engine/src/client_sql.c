@@ -73,8 +73,8 @@ static unsigned count_pages_to_vacuum(void *data, const char *schema, unsigned p
 	return 0;
 }
 
-/* Takes the client's time zone. A client that calls this also reads DQLITE_SIZED_TEXT. Clients of 0.11.0 require the
- * result 1. */
+/* Takes the client's time zone. A client that calls this also reads DQLITE_SIZED_TEXT, and gets the values of BOOLEAN
+ * and date columns as they are stored. Clients of 0.11.0 require the result 1. */
 static void take_reader_token(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
 	(void)count;
@@ -83,6 +83,9 @@ static void take_reader_token(sqlite3_context *context, int count, sqlite3_value
 
 	int code = time_zone_set(client->db, periods, sqlite3_value_bytes(arguments[0]));
 	client->time_zone = time_zone_of(client->db);
+	if (code == SQLITE_OK) {
+		code = sqlite3_set_clientdata(client->db, "plain_values", client, NULL);
+	}
 	if (code != SQLITE_OK) {
 		sqlite3_result_error_code(context, code);
 		return;

@@ -67,13 +67,6 @@ static void append_text(sqlite3_str *outcome, const char *text)
 	sqlite3_str_appendall(outcome, text == NULL ? "" : text);
 }
 
-/* libdqlite gives the integers of a column that is declared as BOOLEAN a type of their own. */
-static bool is_integer(sqlite3_stmt *statement, int column)
-{
-	return sqlite3_column_type(statement, column) == SQLITE_INTEGER &&
-	       sqlite3_stricmp(sqlite3_column_decltype(statement, column), "BOOLEAN") != 0;
-}
-
 /* Run a write with RETURNING, and describe its outcome for the mark. lib/dbaccessor/client/core/sharing.py reads that.
  *
  * Marks outlive deleted rows, so they take only a few integers. Other results are refused with SQLITE_FORMAT. */
@@ -85,7 +78,8 @@ static int run_returning(struct client *host, sqlite3_stmt *statement)
 
 	while (fits && (code = sqlite3_step(statement)) == SQLITE_ROW) {
 		for (int column = 0; column < sqlite3_column_count(statement) && fits; column++) {
-			fits = is_integer(statement, column) && sqlite3_str_length(outcome) <= MAX_OUTCOME_BYTES;
+			fits = sqlite3_column_type(statement, column) == SQLITE_INTEGER &&
+			       sqlite3_str_length(outcome) <= MAX_OUTCOME_BYTES;
 			sqlite3_str_appendf(outcome, "%lld ", sqlite3_column_int64(statement, column));
 		}
 	}

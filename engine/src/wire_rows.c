@@ -9,9 +9,8 @@
 /* The longest head of a value in MessagePack. */
 #define MAX_HEAD_BYTES 9
 
-/* libdqlite's types beyond SQLite's. */
-enum { UNIXTIME = 9, ISO8601 = 10, BOOLEAN = 11, SIZED_TEXT = 12 };
-enum { MP_FALSE = 0xc2, MP_TRUE = 0xc3 };
+/* The only type beyond SQLite's that our own leader sends us. Python decodes the others. */
+enum { SIZED_TEXT = 12 };
 
 struct input {
 	const unsigned char *next;
@@ -72,7 +71,7 @@ static bool convert_text(struct input *in, struct mp_writer *w)
 
 static bool convert_value(struct input *in, int type, struct mp_writer *w)
 {
-	if (type == SQLITE_TEXT || type == ISO8601) {
+	if (type == SQLITE_TEXT) {
 		return convert_text(in, w);
 	}
 	uint64_t word;
@@ -81,7 +80,6 @@ static bool convert_value(struct input *in, int type, struct mp_writer *w)
 	}
 	switch (type) {
 	case SQLITE_INTEGER:
-	case UNIXTIME:
 		mp_put_head(w, MP_INT64, word, WORD);
 		return true;
 	case SQLITE_FLOAT:
@@ -93,9 +91,6 @@ static bool convert_value(struct input *in, int type, struct mp_writer *w)
 		return put_bytes(w, MP_STR32, take(in, word), (size_t)word);
 	case SQLITE_NULL:
 		mp_put_head(w, MP_NIL, 0, 0);
-		return true;
-	case BOOLEAN:
-		mp_put_head(w, word != 0 ? MP_TRUE : MP_FALSE, 0, 0);
 		return true;
 	default:
 		return false;

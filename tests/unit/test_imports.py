@@ -174,10 +174,7 @@ def test_no_import_cycle_between_modules_even_for_type_checkers():
 
 
 def test_each_workaround_names_its_versions_its_test_and_its_removal_condition():
-    for name in [
-        *below("dbaccessor.dqlite.workarounds")[1:],
-        "dbaccessor.sql.column_types",
-    ]:
+    for name in below("dbaccessor.dqlite.workarounds")[1:]:
         *_, versions, test, end = ast.get_docstring(ast.parse(modules()[name].read_text())).splitlines()
 
         assert versions.startswith("Versions: ") and end.startswith("Remove when: "), name

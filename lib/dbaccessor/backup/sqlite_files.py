@@ -20,7 +20,7 @@ from dbaccessor.backup.page_file import PageFile
 from dbaccessor.client.aio.namespaces import CREATE_FENCE, FENCE
 from dbaccessor.client.aio.schema import LEDGER_TABLES
 from dbaccessor.dqlite.workarounds import size_limits
-from dbaccessor.sql import column_types, internal_tables, page_check, statements
+from dbaccessor.sql import column_types, internal_tables, page_check
 from dbaccessor.sql.tokens import quoted, split
 
 _LARGE_BYTES = 16 << 20
@@ -107,7 +107,7 @@ def _refuse_empty(database: sqlite3.Connection) -> None:
 
 
 def _adapt(database: sqlite3.Connection) -> None:
-    """Rewrite the schema as our client would have created it, and add the internal tables that every database has."""
+    """Add the internal tables that every database has."""
     for name, sql in database.execute(internal_tables.QUERY).fetchall():
         if name.lower() in internal_tables.RESERVED and not internal_tables.is_own(sql):
             raise internal_tables.taken(name)
@@ -115,10 +115,6 @@ def _adapt(database: sqlite3.Connection) -> None:
         database.execute(create)
     database.execute(f"DELETE FROM {FENCE}")
     database.execute(f"INSERT INTO {FENCE} VALUES (?)", (secrets.token_hex(8),))
-    database.execute("PRAGMA writable_schema = ON")
-    for rowid, sql in database.execute("SELECT rowid, sql FROM sqlite_schema WHERE sql IS NOT NULL").fetchall():
-        if (rewritten := statements.read(sql).sql) != sql:
-            database.execute("UPDATE sqlite_schema SET sql = ? WHERE rowid = ?", (rewritten, rowid))
 
 
 def compact(name: str, path: Path) -> Path:

@@ -1,10 +1,7 @@
-"""Declares BOOLEAN, DATE, DATETIME and TIMESTAMP columns as `BOOLEAN(0)` and so on. SQLite ignores the number.
+"""Declares BOOLEAN, DATE, DATETIME and TIMESTAMP columns as `BOOLEAN(0)` and so on for a leader of 0.11.0.
 
-libdqlite sends the values of columns with exactly these types in a special form. NULL then arrives as 0 or ''.
-
-Versions: all
-Test: tests/functional/dbaccessor/dqlite/test_sql_features.py
-Remove when: the library sends each value with the type that SQLite gives it
+Such a leader sends the values of columns with exactly these types in a special form, in which NULL arrives as 0 or ''.
+SQLite ignores the number. All tables that 0.11.0 or earlier has created have it, so results and exports remove it.
 """
 
 from __future__ import annotations
@@ -15,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.sql.tokens import Token
+from dbaccessor.sql.tokens import Token, split
 
 _SUFFIX: Final = "(0)"
 _SPECIAL: Final = frozenset({"BOOLEAN", "DATE", "DATETIME", "TIMESTAMP"})
@@ -29,9 +26,9 @@ _AFTER_TYPE: Final = (
 _MISSPELT: Final = re.compile(f"({'|'.join(_SPECIAL)})(GENERATED)?ALWAYS")
 
 
-def rewrite(sql: str, tokens: Sequence[Token]) -> str:
-    """Return a CREATE or ALTER statement with harmless column types. `tokens` are those of `sql`. Raises Refused."""
-    for column in reversed(list(_columns(tokens))):
+def rewrite(sql: str) -> str:
+    """Return a CREATE or ALTER statement with harmless column types. Raises Refused."""
+    for column in reversed(list(_columns(split(sql)))):
         if len(column) < 2 or column[0].is_word(*_TABLE_CONSTRAINTS):
             continue
         declared, *rest = column[1:3]

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.sql import column_types, counters, internal_tables, parameters, result_columns
+from dbaccessor.sql import counters, internal_tables, parameters, result_columns
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.tokens import Token, each, split, target
 from dbaccessor.sql.values import Value
@@ -237,7 +237,7 @@ def _read(sql: str) -> Statement:
     return Statement(
         verb,
         kind,
-        column_types.rewrite(sql, tokens) if verb in ("CREATE", "ALTER") else sql,
+        sql,
         parameters=parameters.find(tokens),
         inserts=verb in ("INSERT", "REPLACE") and not has_do_update,
         returning=returning,

@@ -26,6 +26,16 @@ class ProtocolError(ValueError):
     """The bytes are not a valid message, or a value cannot be encoded in this protocol."""
 
 
+class Ambiguous(ProtocolError):
+    """A leader of 0.11.0 has converted a value that may have been NULL (`dbaccessor.sql.column_types`)."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "the leader runs version 0.11.0, which cannot tell NULL from 0 or '' in a column of type BOOLEAN, DATE,"
+            " DATETIME or TIMESTAMP: finish upgrading the members, or select the column as +name"
+        )
+
+
 class InvalidText(bytes):
     """Text that is not valid UTF-8. SQLite accepts any bytes as text."""
 
@@ -139,9 +149,14 @@ def _sized_text_at(body: bytes, offset: int) -> tuple[str | InvalidText, int]:
         return InvalidText(data), end
 
 
-def _boolean_at(body: bytes, offset: int) -> tuple[bool, int]:
-    value, end = u64_at(body, offset)
-    return bool(value), end
+def _converted[T](read: _Reader[T]) -> _Reader[T]:
+    def value_at(body: bytes, offset: int) -> tuple[T, int]:
+        value, end = read(body, offset)
+        if not value:
+            raise Ambiguous
+        return value, end
+
+    return value_at
 
 
 _READERS: Final[dict[int, _Reader[Value]]] = {
@@ -151,8 +166,8 @@ _READERS: Final[dict[int, _Reader[Value]]] = {
     _BLOB: _blob_at,
     _NULL: lambda body, offset: (None, within(body, offset + WORD)),
     _UNIXTIME: i64_at,
-    _ISO8601: _stored_text_at,
-    _BOOLEAN: _boolean_at,
+    _ISO8601: _converted(_stored_text_at),
+    _BOOLEAN: _converted(i64_at),
     _SIZED_TEXT: _sized_text_at,
 }
 

@@ -135,10 +135,6 @@ DIFFERENCES = {
     "failed-commit": Difference(_calls("without_leader"), [*_sql(_DELETE), _commit_without_leader]),
     "limits": Difference(_refused("limit cannot"), ["db.setlimit(sqlite3.SQLITE_LIMIT_COLUMN, 99)"]),
     "reserved-names": Difference(_refused("schema_commit_mark"), _sql("CREATE TABLE schema_commit_mark (a)")),
-    "declared-types": Difference(
-        _calls("WHERE type ="),
-        _sql("CREATE TABLE t (a DATE)", "SELECT name FROM pragma_table_info('t') WHERE type = 'DATE'"),
-    ),
     "sqlite-version": Difference(_calls("sqlite_version"), _sql("SELECT sqlite_version()")),
     "python-types": Difference(_calls("__import__"), ["__import__('sqlite3').Connection.execute(db, 'SELECT 1')"]),
 }

@@ -223,7 +223,7 @@ def describe(query: Query) -> dict[str, object]:
     assert schema is not None
     virtual = tuple(f"{name}_" for _, name, _, sql in schema if str(sql).startswith("CREATE VIRTUAL"))
     for kind, name, table, sql in (row for row in schema if row[2] not in internal_tables.RESERVED):
-        found[f"{kind} {name}"] = table, str(sql).replace("(0)", "")  # See dbaccessor.sql.column_types.
+        found[f"{kind} {name}"] = table, str(sql)
         source = quoted(str(name))
         if str(name).startswith(virtual):
             continue  # How a virtual table stores its rows depends on the page size.

@@ -33,11 +33,6 @@ from dbaccessor.sql.rows import Rows
 from dbaccessor.support import interruptions
 
 _BUSY_SECONDS: Final = 0.1
-# libdqlite converts the values of columns of these types, but SQLite does not (`dbaccessor.sql.column_types`).
-FIND_CONVERTED_COLUMNS: Final = (
-    "SELECT 1 FROM sqlite_schema AS s, pragma_table_xinfo(s.name) AS c"
-    " WHERE s.type = 'table' AND s.rootpage AND upper(c.type) IN ('BOOLEAN', 'DATE', 'DATETIME', 'TIMESTAMP')"
-)
 _FIND_VIEW: Final = "SELECT 1 FROM sqlite_schema WHERE type = 'view' LIMIT 1"
 _FIND_FENCE: Final = f"SELECT sql FROM sqlite_schema WHERE type = 'table' AND name = '{FENCE}'"
 
@@ -65,7 +60,6 @@ class ReplicaConnection:
         self._guard = Guard()
         self._has_definitions = bool(definitions)
         self._schema_version: int | None = None
-        self._has_converted_columns = True
         self._has_views = False
         self._sqlite = library.connect(f"{path.as_uri()}?mode=ro", _BUSY_SECONDS, self._guard)
         try:
@@ -107,8 +101,6 @@ class ReplicaConnection:
                 self._inspect_schema()
             if self.incarnation != incarnation:
                 raise OtherIncarnation("the database has been deleted or replaced")
-            if self._has_converted_columns:
-                raise sqlite3.NotSupportedError("only the leader can return this query's result")
         except BaseException as error:
             self._end_failed_query(error, release)
             raise
@@ -182,7 +174,6 @@ class ReplicaConnection:
         try:
             version = self._sqlite.query("PRAGMA schema_version")[0][0]
             if version != self._schema_version:
-                self._has_converted_columns = bool(self._sqlite.query(FIND_CONVERTED_COLUMNS))
                 self._has_views = bool(self._sqlite.query(_FIND_VIEW))
                 self.incarnation = self._read_incarnation()  # It only changes together with the schema.
                 # This also discards the cached statements that open no table, which SQLite itself would keep.

@@ -16,7 +16,7 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.client.core.journal import Outcome
-from dbaccessor.client.local_reads import replica_connection, sqlite_errors
+from dbaccessor.client.local_reads import sqlite_errors
 from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.client.local_reads.queries import Definitions, Part, PartWithInvalidText, RowsWithValidText
 from dbaccessor.client.local_transactions import engine_overlay
@@ -112,7 +112,6 @@ class Overlay:
         self._foreign_keys: bool | None = None
         self._yield_at = 0.0
         self._estimates: int | None = None
-        self._has_converted_columns = True
         self._cpu_seconds_left = 0.0
         self._sqlite = EngineOverlay(path, self._guard)
         self._state = self._sqlite.state
@@ -171,8 +170,6 @@ class Overlay:
         """Begin a transaction on the replica's current state, which must match `grant`."""
         with self._busy:
             self._begin(grant, foreign_keys=foreign_keys)
-        if self._has_converted_columns:
-            raise sqlite3.NotSupportedError("the leader converts a column's values")
         if self._state.build != grant.build:
             raise sqlite3.NotSupportedError("the leader runs a different engine version")
         if self._state.estimates != grant.estimates:
@@ -235,7 +232,6 @@ class Overlay:
         self._recording.has_leaders_clock = grant.clock_offset is not None
         self._recording.clock_offset = grant.clock_offset or 0
         if self._state.estimates != self._estimates:  # They include the schema's version.
-            self._has_converted_columns = bool(self._sqlite.query(replica_connection.FIND_CONVERTED_COLUMNS))
             self._sqlite.authorize()  # This also discards the cached statements that open no table.
             self._estimates = self._state.estimates
         self._guard.allows_all = False

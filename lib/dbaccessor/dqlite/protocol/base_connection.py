@@ -8,6 +8,7 @@ Only `dbaccessor.member.leader.change_gate` changes members and roles.
 
 from __future__ import annotations
 
+import dataclasses
 import math
 from collections.abc import Callable
 
@@ -18,7 +19,7 @@ from dbaccessor.dqlite.protocol.results import Result, Rows, Sink
 from dbaccessor.dqlite.protocol.upserts import PreviousRowid
 from dbaccessor.dqlite.protocol.wire import Member, RequestType, Value
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
-from dbaccessor.sql import counters, statements, time_zone
+from dbaccessor.sql import column_types, counters, statements, time_zone
 from dbaccessor.sql.marks import Anchor
 from dbaccessor.sql.parameters import Parameters
 from dbaccessor.sql.statements import Kind
@@ -122,7 +123,7 @@ class BaseConnection(WireConnection):
             raise errors.Refused(f"{statement.verb} returns rows: run it with query(), not execute()")
         values = statement.bind(params)
         takes_lock = statement.sql == "BEGIN IMMEDIATE"
-        request = pipeline.LOCK if takes_lock else Call(statement, values).request
+        request = pipeline.LOCK if takes_lock else self._for_leader(Call(statement, values)).request
         if statement.kind is Kind.CONTROL:
             self._knows_schema = False
             self.previous_rowid.forget_schema()
@@ -250,6 +251,12 @@ class BaseConnection(WireConnection):
         outcome, _ = await self._perform(query, deadline_seconds, sink=sink)
         return pipeline.result_of(outcome).returned.columns
 
+    def _for_leader(self, call: Call) -> Call:
+        """Keep a leader of 0.11.0 from creating a column whose values it would convert. Raises Refused."""
+        if self.protocol or call.statement.verb not in ("CREATE", "ALTER"):
+            return call
+        return Call(dataclasses.replace(call.statement, sql=column_types.rewrite(call.sql)), call.params)
+
     async def _perform(
         self,
         call: Call,
@@ -263,6 +270,7 @@ class BaseConnection(WireConnection):
 
         An error that leaves the connection usable is returned instead of raised. Any exception closes the connection.
         """
+        call = self._for_leader(call)
         statement = call.statement
         self.slow_log.begin_statement(call.sql)
         self.has_settings |= statement.changes_setting

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 from dbaccessor.dqlite.protocol import compiled_rows
 from dbaccessor.sql import values
 from dbaccessor.sql.values import WORD, i64_at, text_at, u64_at
+from dbaccessor.sql.values import Ambiguous as Ambiguous
 from dbaccessor.sql.values import Parameters as Parameters
 from dbaccessor.sql.values import ProtocolError as ProtocolError
 from dbaccessor.sql.values import Value as Value

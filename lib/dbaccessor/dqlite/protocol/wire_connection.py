@@ -203,7 +203,7 @@ class _Conversation(NamedTuple):
             raise self._translate(error) from error
 
     def _translate(self, error: Exception) -> errors.DbAccessorError:
-        if isinstance(error, wire.TooLarge) and not self.changes:
+        if isinstance(error, wire.TooLarge | wire.Ambiguous) and not self.changes:
             return errors.Refused(str(error))
         error_class = errors.Indefinite if self.changes else errors.NotReady
         # A frozen or partitioned leader does not confirm its leadership, so the wait for its successor is not counted.

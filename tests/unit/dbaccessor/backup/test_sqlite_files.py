@@ -157,11 +157,18 @@ def test_names_and_types_come_back_as_they_were_imported(tmp_path, encoding):
         assert database.execute("SELECT sql FROM sqlite_schema").fetchall() == [(create,)]
 
 
+def test_export_restores_the_types_that_0_11_0_has_changed(tmp_path):
+    with exported(imported(tmp_path, "CREATE TABLE t (a DATETIME(0) NOT NULL, b boolean(0))"), tmp_path) as database:
+        assert database.execute("SELECT sql FROM sqlite_schema").fetchall() == [
+            ("CREATE TABLE t (a DATETIME NOT NULL, b boolean)",)
+        ]
+
+
 @pytest.mark.parametrize("wrong", ["CREATE TABLE t (", "CREATE TABLE t (a TEXT)"])
 def test_export_keeps_the_stored_types_if_the_original_ones_would_change_a_table(tmp_path, monkeypatch, wrong):
     monkeypatch.setattr(column_types, "undo", lambda *_: wrong)
 
-    with exported(imported(tmp_path, "CREATE TABLE t (a DATE)"), tmp_path) as database:
+    with exported(imported(tmp_path, "CREATE TABLE t (a DATE(0))"), tmp_path) as database:
         assert database.execute("SELECT sql FROM sqlite_schema").fetchall() == [("CREATE TABLE t (a DATE(0))",)]
 
 

@@ -11,7 +11,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from dbaccessor import errors
-from dbaccessor.sql import statements, tokens
+from dbaccessor.sql import column_types, statements, tokens
 from dbaccessor.sql.statements import Kind
 from message_facts import with_facts
 
@@ -212,7 +212,7 @@ def test_no_column_keeps_a_boolean_or_date_type(beginning: str, pieces: list[str
     database.text_factory = lambda raw: raw.decode(errors="replace")
     database.execute("CREATE TABLE t(x)")
     try:
-        database.execute(statements.read(sql).sql)
+        database.execute(column_types.rewrite(statements.read(sql).sql))
     except (sqlite3.Error, errors.Refused):
         return
     else:
@@ -225,7 +225,7 @@ def test_no_column_keeps_a_boolean_or_date_type(beginning: str, pieces: list[str
 def test_only_boolean_and_date_types_are_rewritten():
     sql = 'CREATE TABLE date (date date NOT NULL, b"BOOLEAN", c DECIMAL(1, 2), CONSTRAINT date UNIQUE (c, date))'
 
-    assert statements.read(sql).sql == sql.replace("date NOT", "date(0) NOT").replace('"BOOLEAN"', " BOOLEAN(0)")
+    assert column_types.rewrite(sql) == sql.replace("date NOT", "date(0) NOT").replace('"BOOLEAN"', " BOOLEAN(0)")
 
 
 @given(st.lists(st.sampled_from(["?", "?1", "?3", ":a", "@a", ":b", "$a::b", "':a'"]), min_size=1, max_size=6))

@@ -21,13 +21,12 @@ def random_value(chance):
     size = chance.choice([0, 1, 7, 8, 9, 40])
     return chance.choice(
         [
-            (chance.choice([1, 9]), struct.pack("<q", chance.choice([0, -1, 2**63 - 1, -(2**63), 300]))),
+            (1, struct.pack("<q", chance.choice([0, -1, 2**63 - 1, -(2**63), 300]))),
             (2, chance.randbytes(8)),
-            (chance.choice([3, 10]), text("".join(chance.choices("aä\ufffd😀", k=size)))),
+            (3, text("".join(chance.choices("aä\ufffd😀", k=size)))),
             (4, words(size) + chance.randbytes(size) + bytes(-size % 8)),
             (12, words(size) + bytes(chance.choices(b"a\0", k=size)) + bytes(-size % 8)),
             (5, words(0)),
-            (11, words(chance.choice([0, 1, 2**40]))),
         ]
     )
 

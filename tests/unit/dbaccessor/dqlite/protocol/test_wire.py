@@ -279,9 +279,15 @@ def test_rows_of_any_values_are_decoded(table: tuple[int, list[tuple[wire.Value,
 
 def test_the_declared_types_of_dqlite_come_as_plain_values():
     body = words(3) + text("a") + text("b") + text("c")
-    body += words(0xB | 0xA << 4 | 9 << 8) + words(1) + text("2026-11-22") + words(7) + b"\xff" * 8
+    body += words(0xB | 0xA << 4 | 9 << 8) + words(2) + text("2026-11-22") + words(7) + b"\xff" * 8
 
-    assert decode(message(7, body)) == [wire.RowsPart(("a", "b", "c"), ((True, "2026-11-22", 7),), True)]
+    assert decode(message(7, body)) == [wire.RowsPart(("a", "b", "c"), ((2, "2026-11-22", 7),), True)]
+
+
+@pytest.mark.parametrize("code", [0xA, 0xB])
+def test_a_converted_value_that_may_have_been_null_is_refused(code: int):
+    with pytest.raises(wire.ProtocolError, match="cannot tell NULL"):
+        decode(message(7, words(1) + text("a") + words(code, 0) + b"\xff" * 8))
 
 
 @pytest.mark.parametrize(
