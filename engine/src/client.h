@@ -125,6 +125,9 @@ int page_copy_set_up(struct client *client, sqlite3 *db);
 /* Call this before each commit. It sets a refusal if the transaction would store a damaged database. */
 void page_copy_check(struct client *client);
 
+/* read_only.c */
+int read_only_set_up(struct client *client, sqlite3 *db);
+
 /* client_transactions.c */
 int client_transactions_set_up(struct client *client, sqlite3 *db);
 /* Call this on the thread of the loop, before each statement. */

@@ -212,6 +212,12 @@ static bool on_admit_nul(struct gateway *gateway)
 	return client->reads_sized_text;
 }
 
+static void on_refuse_write(struct gateway *gateway)
+{
+	struct client *client = gateway->host;
+	client->account->refusal = REFUSED_AS_READ_ONLY;
+}
+
 static void explain_refusal(struct client *client, int *code, const char **message)
 {
 	long long limit_mib = budget_bytes() >> 20;
@@ -222,6 +228,10 @@ static void explain_refusal(struct client *client, int *code, const char **messa
 	case REFUSED_AS_ABORTED:
 		*code = SQLITE_INTERRUPT;
 		*message = sqlite3_errstr(*code);
+		return;
+	case REFUSED_AS_READ_ONLY:
+		*code = SQLITE_READONLY;
+		*message = "attempt to write a readonly database: this client's certificate only permits reading";
 		return;
 	case REFUSED_AFTER_ROLLBACK:
 		*code = SQLITE_INTERRUPT;
@@ -307,6 +317,7 @@ EXPORT void dbaccessor_guard_node(dqlite_node *node, const struct python *callba
 		.finished = database_load_note_statement,
 		.committed = on_committed,
 		.admit_nul = on_admit_nul,
+		.refuse_write = on_refuse_write,
 	};
 	python = *callbacks;
 	budget_start();

@@ -230,6 +230,9 @@ int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
 		code = page_copy_set_up(client, db);
 	}
 	if (code == SQLITE_OK) {
+		code = read_only_set_up(client, db);
+	}
+	if (code == SQLITE_OK) {
 		code = python.define_functions(db);
 	}
 	return code == SQLITE_OK ? confinement_set_up(client, db) : code;

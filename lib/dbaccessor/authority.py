@@ -22,10 +22,13 @@ from pathlib import Path
 
 import msgspec
 
+from dbaccessor import errors
+from dbaccessor.client.aio import namespaces
 from dbaccessor.network.tls import cert_files, signing
+from dbaccessor.network.tls.client_limits import ClientLimits
 from dbaccessor.network.tls.signing import Authority
 from dbaccessor.support import decoding, files
-from dbaccessor.support.text import pem, reader, standard_output
+from dbaccessor.support.text import pem, reader, spelling, standard_output
 
 FILE_NAME = "authority.json"
 SCHEMA = 1
@@ -71,9 +74,49 @@ def sign(directory: str | os.PathLike[str], controller_id: str, state_dir: str |
     return _issue(_load(Path(directory)), controller_id, Path(state_dir, cert_files.DIRECTORY))
 
 
-def sign_client(directory: str | os.PathLike[str], folder: str | os.PathLike[str]) -> datetime.datetime:
-    """Like `sign`, but write the files to `folder`, for a program outside the cluster (`OutsideConnector`)."""
-    return _issue(_load(Path(directory)), "", Path(folder))
+def sign_client(
+    directory: str | os.PathLike[str],
+    folder: str | os.PathLike[str],
+    *,
+    database: str | None = None,
+    read_only: bool = False,
+) -> datetime.datetime:
+    """Like `sign`, but write the files to `folder`, for a program outside the cluster (`OutsideConnector`).
+
+    With `database`, the certificate opens only that database, and with `read_only` it can't change it. A renewal must
+    repeat these limits.
+    """
+    return _issue(_load(Path(directory)), "", Path(folder), _make_limits(database, read_only))
+
+
+def _make_limits(database: str | None, read_only: bool) -> ClientLimits | None:
+    if database is None:
+        if read_only:
+            raise NotDone("a read-only certificate is for one database: add --database NAME")
+        return None
+    if database == namespaces.CONTROLLER:
+        raise NotDone(f"a certificate can't be limited to the internal database {database}: specify one of your own")
+    try:
+        namespaces.check_name(database)
+    except errors.Refused as error:
+        raise NotDone(str(error)) from error
+    return ClientLimits(database, read_only)
+
+
+def _check_same_limits(folder: Path, limits: ClientLimits | None) -> None:
+    """Raise NotDone if `folder` has a certificate with other limits. It would stay valid, with the same key."""
+    try:
+        certificate, *_ = signing.certificates(pem.clean(reader.read(folder / cert_files.CERTIFICATE)).encode())
+        old_limits = signing.limits_of(certificate)
+    except (FileNotFoundError, ValueError, reader.Unreadable):
+        return
+    if old_limits != limits:
+        options = "without --database" if old_limits is None else f"with --database {old_limits.database}"
+        options += " --read-only" if old_limits is not None and old_limits.is_read_only else ""
+        raise NotDone(
+            f"{folder} has a certificate with {old_limits or 'access to all databases'}: renew it {options}, or"
+            " specify a new directory"
+        )
 
 
 def rotate(directory: str | os.PathLike[str]) -> None:
@@ -92,14 +135,15 @@ def retire(directory: str | os.PathLike[str]) -> None:
     _save(directory, msgspec.structs.replace(stored, trusted=(stored.certificate,), retired=retired))
 
 
-def _issue(stored: Stored, controller_id: str, folder: Path) -> datetime.datetime:
+def _issue(stored: Stored, controller_id: str, folder: Path, limits: ClientLimits | None = None) -> datetime.datetime:
     for directory in (folder.parent, folder):  # mkdir applies the mode only to the last part of a path.
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    _check_same_limits(folder, limits)
     key_file = folder / cert_files.KEY
     now = _now()
     try:
         key = pem.clean(reader.read(key_file)) if key_file.exists() else signing.new_key()
-        leaf = signing.sign(stored.authority, signing.request(key), controller_id, now)
+        leaf = signing.sign(stored.authority, signing.request(key), controller_id, now, limits)
     except signing.BadClock as error:
         raise NotDone(str(error)) from error
     except (ValueError, TypeError) as error:  # Also BadRequest. Omit the error's text: it may quote the key.
@@ -189,9 +233,11 @@ def _execute(options: argparse.Namespace) -> str:
                 " that date"
             )
         case "client":
-            expiry = sign_client(directory, options.folder)
+            expiry = sign_client(directory, options.folder, database=options.database, read_only=options.read_only)
+            limits = _make_limits(options.database, options.read_only)
             return (
-                f"{options.folder} is valid for an external client until {expiry:%Y-%m-%d}: sign again before that date"
+                f"{options.folder} is valid for an external client until {expiry:%Y-%m-%d}, with"
+                f" {limits or 'access to all databases'}: sign again before that date"
             )
         case "rotate":
             rotate(directory)
@@ -235,6 +281,10 @@ def _parser() -> argparse.ArgumentParser:
     )
     outside = add("client", "Create or renew an external client's key and certificate.")
     outside.add_argument("folder", type=Path, metavar="FOLDER", help="the directory to write the client's files to")
+    outside.add_argument(
+        "--database", type=spelling.clean, metavar="NAME", help="allow access to this database only; default: all"
+    )
+    outside.add_argument("--read-only", action="store_true", help="allow only reading; requires --database")
     add("rotate", "Start signing with a new authority. The old one remains trusted until it is retired.")
     add("retire", "Trust only the newest authority.")
     return parser

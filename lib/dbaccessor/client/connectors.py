@@ -25,6 +25,7 @@ from dbaccessor.network.dial import (
     Conversation,
     Dialer,
     DialError,
+    Distrusted,
     RefusedByPeer,
     UnknownAuthority,
     Unsupported,
@@ -75,6 +76,7 @@ class Connector:
         self._lingering: asyncio.Task[None] | None = None
         self._problems: dict[str, str] = {}
         self._is_authority_rejected = False
+        self._is_certificate_rejected = False  # For a reason other than its authority.
         # The duration of the last reported stall, and the monotonic time at which that report expires.
         self._stall_report = (0, 0.0)
         # This future resolves to the leader's Raft name as soon as a controller reports one.
@@ -194,6 +196,7 @@ class Connector:
             self._next_report = loop.create_future()
             self._problems = {}
             self._is_authority_rejected = False
+            self._is_certificate_rejected = False
             self._tasks = {"": loop.create_task(self._keep_asking())}
         may_linger = self._dialer.keyring is not None
         try:
@@ -257,6 +260,7 @@ class Connector:
         except DialError as error:
             self._problems[address] = str(error)
             self._is_authority_rejected |= isinstance(error, UnknownAuthority)
+            self._is_certificate_rejected |= type(error) is Distrusted
             self._record(conversation, None)
         del self._tasks[address]
 
@@ -399,7 +403,7 @@ class OutsideConnector(Connector):
     def is_application(self) -> bool:
         """Whether the credential is restricted to one database, and so cannot read the list of databases."""
         keyring = self._dialer.keyring
-        return keyring is not None and keyring.is_application
+        return keyring is not None and (keyring.is_application or keyring.limits is not None)
 
     async def is_confirmed_by_member(self, question: Question, *, deadline: float) -> bool:
         """Return whether the local member confirms `question`. If not, the caller must check for itself."""
@@ -412,9 +416,13 @@ class OutsideConnector(Connector):
             except BadCredentials as error:
                 return f"this client cannot use its files in {keyring.directory}: {error}"
         is_accepted_somewhere = "" in self._problems.values()
+        is_limited = keyring is not None and keyring.limits is not None
+        if is_limited and self._is_certificate_rejected:
+            problems = problems.replace("this member's", "this client's")
+            return f"{super()._explain(problems)}; a limited certificate requires members of version 0.12.0 or later"
         if is_accepted_somewhere or not self._is_authority_rejected:
             return super()._explain(problems)
-        cause = ", perhaps because the relation was removed" if self.is_application else ""
+        cause = ", perhaps because the relation was removed" if self.is_application and not is_limited else ""
         problems = problems.replace("this member's", "this client's")
         return f"this client's credential was rejected{cause} ({problems})"
 

@@ -14,6 +14,7 @@ from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello
 from dbaccessor.network.tls import grants, signing
+from dbaccessor.network.tls.client_limits import ClientLimits
 from dbaccessor.network.tls.tls_contexts import Keyring
 from dbaccessor.sql import time_zone
 from dbaccessor.standalone.program import clusters
@@ -21,6 +22,31 @@ from samples.certificate_authority import NOW, put
 
 MEMBERS = range(3)
 NUMBERS = itertools.count()
+# Every request in libdqlite's protocol.h, with valid fields, and one that it does not have.
+REQUESTS = {
+    "leader": (0, (0,)),
+    "client": (1, (7,)),
+    "heartbeat": (2, (7,)),
+    "open": (3, ("controller", 0, "")),
+    "prepare": (4, (0, "SELECT 1")),
+    "exec": (5, (0,)),
+    "query": (6, (0,)),
+    "finalize": (7, (0,)),
+    "exec-sql": (8, (0, "CREATE TABLE created (x)")),
+    "query-sql": (9, (0, "SELECT 1")),
+    "interrupt": (10, (0,)),
+    "connect": (11, (7, "controller-7-7")),
+    "add": (12, (7, "controller-7-7")),
+    "assign": (13, (7, 0)),
+    "remove": (14, (7,)),
+    "dump": (15, ("controller",)),
+    "cluster": (16, (1,)),
+    "transfer": (17, (7,)),
+    "describe": (18, (0,)),
+    "weight": (19, (7,)),
+    "unknown": (20, (0,)),
+    "series": (128, (0, "CREATE TABLE created (x)"), (1, 0)),
+}
 
 
 class Link:
@@ -116,6 +142,18 @@ class Application:
         link = self.opened()
         link.query(base_connection.DECLARE_READER, time_zone.current())
         return link
+
+
+class LimitedClient(Application):
+    """A client with a limited certificate in `folder`, which the cluster's authority has signed."""
+
+    def __init__(self, cluster, folder, stack, database, *, is_read_only):
+        self.cluster = cluster
+        self.folder = cluster.authority.write(folder, "", limits=ClientLimits(database, is_read_only))
+        self.database = database
+        self._stack = stack
+        self._keyring = Keyring(folder)
+        put(folder / "members", ",".join(map(cluster.address, MEMBERS)).encode())
 
 
 def publish(cluster, *granted, content=None):

@@ -7,6 +7,7 @@ import ssl
 from pathlib import Path
 
 from dbaccessor.network.tls import cert_files, signing
+from dbaccessor.network.tls.client_limits import ClientLimits
 from dbaccessor.network.tls.tls_contexts import Contexts, Peer
 
 NOW = datetime.datetime.now(datetime.UTC)
@@ -31,10 +32,12 @@ class TestAuthority:
             self.trusted = []
         self.trusted = [self.current.certificate, *self.trusted]
 
-    def files(self, controller_id: str, now: datetime.datetime | None = None) -> dict[str, bytes]:
+    def files(
+        self, controller_id: str, now: datetime.datetime | None = None, limits: ClientLimits | None = None
+    ) -> dict[str, bytes]:
         """Return a controller's files, with a new key. `now` is the time of signing."""
         key = signing.new_key()
-        leaf = signing.sign(self.current, signing.request(key), controller_id, now or self.now)
+        leaf = signing.sign(self.current, signing.request(key), controller_id, now or self.now, limits)
         texts = {
             cert_files.CA: "".join(self.trusted),
             cert_files.CERTIFICATE: leaf + "".join(self.current.chain),
@@ -43,10 +46,16 @@ class TestAuthority:
         }
         return {name: text.encode() for name, text in texts.items()}
 
-    def write(self, directory: Path, controller_id: str, now: datetime.datetime | None = None) -> Path:
+    def write(
+        self,
+        directory: Path,
+        controller_id: str,
+        now: datetime.datetime | None = None,
+        limits: ClientLimits | None = None,
+    ) -> Path:
         """Write, or replace, the files of a controller. Return the directory."""
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for name, content in self.files(controller_id, now).items():
+        for name, content in self.files(controller_id, now, limits).items():
             put(directory / name, content)
         return directory
 

@@ -13,6 +13,7 @@ import pytest
 from dbaccessor import authority
 from dbaccessor.authority import NotDone
 from dbaccessor.network.tls import cert_files, signing
+from dbaccessor.network.tls.client_limits import ClientLimits
 from dbaccessor.network.tls.tls_contexts import Keyring, Peer
 from message_facts import has_facts, with_facts
 from samples.certificate_authority import run_handshake
@@ -43,6 +44,48 @@ def test_members_and_clients_recognise_each_other(own: Path, tmp_path: Path):
 
     assert run_handshake(zero, one) == (Peer("1"), Peer("0"))
     assert run_handshake(client, one) == (Peer("1"), Peer(""))
+
+
+@pytest.mark.parametrize("options", [[], ["--read-only"]])
+def test_a_member_learns_the_limits_of_a_client(own: Path, tmp_path: Path, capsys, options):
+    limits = ClientLimits("shop", is_read_only=bool(options))
+
+    for _ in ("issue", "renew"):
+        assert authority.main(["client", str(own), str(tmp_path / "reports"), "--database", "shop", *options]) == 0
+
+    client = Keyring(tmp_path / "reports")
+    assert run_handshake(client.current(), keyring(own, "0").current()) == (Peer("0"), Peer("", access=limits))
+    assert client.limits == limits
+    assert str(limits) in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("database", "fact"),
+    [(None, "--database"), ("controller", "internal"), ("", "not a valid"), ("A:b", "not a valid")],
+)
+def test_a_limited_certificate_needs_a_valid_database(own: Path, tmp_path: Path, database, fact):
+    with pytest.raises(NotDone, match=fact):
+        authority.sign_client(own, tmp_path / "reports", database=database, read_only=True)
+
+    assert not (tmp_path / "reports").exists()
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "remedy"),
+    [
+        ({"database": "shop", "read_only": True}, {}, "--database shop --read-only"),
+        ({"database": "shop", "read_only": True}, {"database": "shop"}, "--database shop --read-only"),
+        ({}, {"database": "shop"}, "without --database"),
+    ],
+)
+def test_a_renewal_never_changes_the_limits(own: Path, tmp_path: Path, old, new, remedy):
+    authority.sign_client(own, tmp_path / "reports", **old)
+    before = contents(tmp_path / "reports")
+
+    with pytest.raises(NotDone, match=with_facts(remedy, "new directory")):
+        authority.sign_client(own, tmp_path / "reports", **new)
+
+    assert contents(tmp_path / "reports") == before
 
 
 def test_files_and_directories_are_accessible_only_to_their_owner(own: Path):

@@ -1,4 +1,7 @@
-"""Serves application connections, whose credentials each open one database (`dbaccessor.network.tls.grants`).
+"""Serves connections whose credentials each open one database.
+
+These belong to related applications (`dbaccessor.network.tls.grants`), and to clients with a limited certificate
+(`dbaccessor.network.tls.client_limits`). This package calls both *applications*.
 
 The proxy hands over such a connection before responding to the first Hello. An application therefore reaches none of
 the code that serves members, and the worker never sees its Hello, which could announce a newer epoch.
@@ -23,6 +26,7 @@ from dbaccessor.member.proxy.revocation import Accepted, Admitted
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Answer, Hello, Sighting
 from dbaccessor.network.raft_terms import Terms, TermServer
+from dbaccessor.network.tls.client_limits import Access
 from dbaccessor.network.tls.grants import Grant
 from dbaccessor.network.tls.tls_contexts import Peer
 from dbaccessor.network.tls_stream import Stream
@@ -32,6 +36,7 @@ from dbaccessor.support import ticks
 # A client needs these to find the leader, send it statements, and confirm a read with the voters.
 PURPOSES: Final = ("identity", "client", "terms")
 _REVOKED: Final = Refusal("revoked", "this credential's access has been revoked or changed")
+_RETIRED: Final = Refusal("revoked", "the authority that signed this certificate was replaced: issue a new one")
 
 
 @dataclass(eq=False)
@@ -46,43 +51,47 @@ class Applications:
     terms: Callable[[], Terms | None]
     is_draining: Callable[[], bool]
     addresses: Mapping[str, str] = field(default_factory=dict)
-    connections: dict[asyncio.Task[Any], tuple[str, Grant]] = field(default_factory=dict)
+    connections: dict[asyncio.Task[Any], tuple[str, Access]] = field(default_factory=dict)
 
-    def admit(self, task: asyncio.Task[Any], ip: str, grant: Grant, hello: Hello) -> Refusal | None:
+    def admit(self, task: asyncio.Task[Any], ip: str, peer: Peer, hello: Hello) -> Refusal | None:
         """Register the connection that `task` serves, or return why it is refused."""
-        if grant not in self.grants():
+        access = peer.access
+        assert access is not None
+        if peer.retired:
+            return _RETIRED
+        if isinstance(access, Grant) and access not in self.grants():
             return _REVOKED
-        count = sum(other == grant for _, other in self.connections.values())
+        count = sum(other == access for _, other in self.connections.values())
         limit_reason = (
-            f"{grant.database} has reached its limit of {grant.max_connections} connections: use smaller pools"
+            f"{access.database} has reached its limit of {access.max_connections} connections: use smaller pools"
         )
-        if refusal := admission.check_connection_limit(hello, count, grant.max_connections, limit_reason):
+        if refusal := admission.check_connection_limit(hello, count, access.max_connections, limit_reason):
             return refusal
-        self.connections[task] = ip, grant
+        self.connections[task] = ip, access
         task.add_done_callback(self.connections.pop)
         return None
 
-    async def refuse(self, stream: Stream, ip: str, grant: Grant, refusal: Refusal) -> None:
+    async def refuse(self, stream: Stream, ip: str, peer: Peer, refusal: Refusal) -> None:
         if refusal is not admission.NO_EXTRA:
-            self._log(ip, grant, refusal)
+            self._log(ip, peer.access, refusal)
         await stream.write(handshake.encode(Answer(accepted=False, reason=refusal.reason, code=refusal.code)))
         await stream.close_gracefully()
 
     async def serve(self, task: asyncio.Task[Any], stream: Stream, hello: Hello) -> None:
         """Serve an admitted connection from its first Hello until it closes. Raises OSError and EOFError."""
-        ip, grant = self.connections[task]
-        peer = Peer("", grant=grant)
+        ip, access = self.connections[task]
+        peer = Peer("", access=access)
         while True:
             async with asyncio.timeout(revocation.IDLE_CLIENT_SECONDS):
                 own_answer = await self.admitted.facts()
                 refusal = _refusal(hello, own_answer, peer)
                 if refusal is not None and admission.is_old_client(hello, refusal):
-                    self._log(ip, grant, refusal)
+                    self._log(ip, access, refusal)
                     await confinement.refuse_first_request(stream, self._filter_answer(own_answer), refusal.reason)
                     await stream.close_gracefully()
                     return
                 if refusal is not None:
-                    await self.refuse(stream, ip, grant, refusal)
+                    await self.refuse(stream, ip, peer, refusal)
                     return
                 await stream.write(handshake.encode(self._filter_answer(own_answer)))
                 if hello.purpose != "identity":
@@ -93,7 +102,7 @@ class Applications:
         if hello.purpose == "client":
             connection = Accepted(ip, hello, peer)
             self.admitted.add(task, connection)
-            await self._serve_client(stream, connection, grant, own_answer.dqlite_id)
+            await self._serve_client(stream, connection, access, own_answer.dqlite_id)
         elif (terms := self.terms()) is not None and terms.dqlite_id == own_answer.dqlite_id:
             await TermServer(stream, terms, self.terms).run()
 
@@ -101,8 +110,9 @@ class Applications:
         """Close the connections whose grant was revoked or has different limits. Runs until cancelled."""
         while True:
             await ticks.next_tick(revocation.POLL_SECONDS)
-            grants = self.grants() if self.connections else ()
-            for task, (ip, grant) in self.connections.items():
+            connections = self._connections_with_grants()
+            grants = self.grants() if connections else ()
+            for task, (ip, grant) in connections.items():
                 if grant not in grants:
                     self._log(ip, grant, _REVOKED)
                     task.cancel()
@@ -112,7 +122,7 @@ class Applications:
 
     async def _close_withdrawn(self) -> None:
         """Close the connections whose credential the cluster no longer lists, even if this unit runs no hooks."""
-        connections = dict(self.connections)
+        connections = self._connections_with_grants()
         if not connections or not (own_answer := await self.admitted.facts()).leading:
             return
         withdrawn = await confinement.find_withdrawn({grant for _, grant in connections.values()}, own_answer.dqlite_id)
@@ -121,6 +131,9 @@ class Applications:
             if not isinstance(withdrawn, wire.Failure) and grant in withdrawn and self._has_database(task):
                 self._log(ip, grant, _REVOKED)
                 task.cancel()
+
+    def _connections_with_grants(self) -> dict[asyncio.Task[Any], tuple[str, Grant]]:
+        return {task: (ip, access) for task, (ip, access) in self.connections.items() if isinstance(access, Grant)}
 
     def _has_database(self, task: asyncio.Task[Any]) -> bool:
         connection = self.admitted.connections.get(task)
@@ -145,19 +158,19 @@ class Applications:
             sightings=tuple(Sighting(member, address, "listed") for member, address in self.addresses.items()),
         )
 
-    async def _serve_client(self, stream: Stream, connection: Accepted, grant: Grant, dqlite_id: int) -> None:
+    async def _serve_client(self, stream: Stream, connection: Accepted, access: Access, dqlite_id: int) -> None:
         with await local_node.open_socket(dqlite_id) as node_socket:
             try:
-                is_open = await confinement.open_database(stream, Stream(node_socket), grant, dqlite_id)
+                is_open = await confinement.open_database(stream, Stream(node_socket), access, dqlite_id)
             except confinement.Forbidden as error:
-                self._log(connection.ip, grant, Refusal("purpose", str(error)))
+                self._log(connection.ip, access, Refusal("purpose", str(error)))
                 is_open = False
             if not is_open:
                 await stream.close_gracefully()
                 return
-            await self._relay(stream, node_socket, connection, grant)
+            await self._relay(stream, node_socket, connection, access)
 
-    async def _relay(self, stream: Stream, node_socket: socket.socket, connection: Accepted, grant: Grant) -> None:
+    async def _relay(self, stream: Stream, node_socket: socket.socket, connection: Accepted, access: Access) -> None:
         """Relay the requests that follow the Open, and their responses."""
         requests = confinement.RequestFilter()
         pending = PendingResponses(asyncio.get_running_loop().time)
@@ -167,7 +180,7 @@ class Applications:
             try:
                 return requests.feed(data)
             except confinement.Forbidden as error:
-                self._log(connection.ip, grant, Refusal("purpose", str(error)))  # The pump closes without logging.
+                self._log(connection.ip, access, Refusal("purpose", str(error)))  # The pump closes without logging.
                 raise
 
         connection.pump = Pump(
@@ -180,11 +193,11 @@ class Applications:
         )
         await connection.pump.run()
 
-    def _log(self, ip: str, grant: Grant, refusal: Refusal) -> None:
-        self.admitted.count_and_log(ip, refusal.label, f"refused {Peer('', grant=grant)}: {refusal.reason}")
+    def _log(self, ip: str, access: Access | None, refusal: Refusal) -> None:
+        self.admitted.count_and_log(ip, refusal.label, f"refused {Peer('', access=access)}: {refusal.reason}")
 
 
 def _refusal(hello: Hello, own: Answer, peer: Peer) -> Refusal | None:
     if hello.purpose not in PURPOSES:
-        return Refusal("purpose", "an application's credential only grants access to its own database")
+        return Refusal("purpose", "this credential only grants access to its own database")
     return admission.check_hello(hello, own, peer)

@@ -1,4 +1,4 @@
-"""Confines an application's connection to the database in its grant.
+"""Confines an application's connection to the database that its credential grants access to.
 
 `open_database` relays one request at a time, until the application has opened its database and SQLite has confined the
 connection (engine/src/confinement.c). From then on, `RequestFilter` only reads the header of each request.
@@ -20,6 +20,7 @@ from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.member.proxy.revocation import IDLE_CLIENT_SECONDS
 from dbaccessor.network import handshake
 from dbaccessor.network.tls import grants
+from dbaccessor.network.tls.client_limits import Access
 from dbaccessor.network.tls.grants import Grant
 from dbaccessor.network.tls_stream import Stream
 from dbaccessor.sql import statements, values
@@ -37,6 +38,7 @@ _MAX_OPEN_BYTES: Final = 256
 _FIRST_REQUEST_SECONDS: Final = 2.0
 _FAILURE: Final = 0  # A response type.
 _SQLITE_AUTH: Final = 23
+_AND_FORBID_WRITES: Final = " AND ha_controller_forbid_writes()"  # See engine/src/read_only.c.
 _IS_LISTED: Final = "SELECT count(*) FROM namespace_list WHERE namespace = ?"
 _FIND_WITHDRAWN: Final = f"SELECT json_group_array(value) FROM json_each(?) WHERE value NOT IN {grants.TABLE}"
 
@@ -45,7 +47,7 @@ class Forbidden(ConnectionError):
     """An application sent a request that its credential does not permit. Its connection must be closed."""
 
 
-async def open_database(application: Stream, node: Stream, grant: Grant, dqlite_id: int) -> bool:
+async def open_database(application: Stream, node: Stream, access: Access, dqlite_id: int) -> bool:
     """Relay requests up to the first Open. Return whether the database is open and confined.
 
     Otherwise the application has been sent the node's error. Raises Forbidden, OSError and EOFError.
@@ -60,23 +62,25 @@ async def open_database(application: Stream, node: Stream, grant: Grant, dqlite_
             kind, size = _check_header(header, _BEFORE_OPEN, _MAX_OPEN_BYTES)
             body = await application.read_exactly(size)
             if kind == RequestType.OPEN:
-                return await _open(application, node, grant, body, dqlite_id)
+                return await _open(application, node, access, body, dqlite_id)
             await application.write(await _exchange(node, header + body))
         await asyncio.sleep(0)  # A caller that pipelines many requests must not delay raft.
 
 
-async def _open(application: Stream, node: Stream, grant: Grant, body: bytes, dqlite_id: int) -> bool:
-    if not body.startswith(grant.database.encode() + b"\0"):
-        reason = f"this credential only grants access to the database {grant.database}"
+async def _open(application: Stream, node: Stream, access: Access, body: bytes, dqlite_id: int) -> bool:
+    if not body.startswith(access.database.encode() + b"\0"):
+        reason = f"this credential only grants access to the database {access.database}"
         await application.write(_encode_failure(wire.Failure(_SQLITE_AUTH, reason)))
         raise Forbidden(reason)
-    failure = await _check_listed(grant.database, dqlite_id) or await _check_credential(grant, dqlite_id)
+    failure = await _check_listed(access, dqlite_id)
+    if failure is None and isinstance(access, Grant):
+        failure = await _check_credential(access, dqlite_id)
     if failure is not None:
         await application.write(_encode_failure(failure))
         return False
-    raw_response = await _exchange(node, wire.encode(wire.Request(RequestType.OPEN, (grant.database, 0, ""))))
+    raw_response = await _exchange(node, wire.encode(wire.Request(RequestType.OPEN, (access.database, 0, ""))))
     response = _decode(raw_response)
-    failure = response if isinstance(response, wire.Failure) else await _confine(node, grant)
+    failure = response if isinstance(response, wire.Failure) else await _confine(node, access)
     await application.write(raw_response if failure is None else _encode_failure(failure))
     return failure is None
 
@@ -122,16 +126,20 @@ def _check_header(header: bytes | memoryview, allowed: frozenset[tuple[int, int]
     return kind, words * WORD
 
 
-async def _check_listed(database: str, dqlite_id: int) -> wire.Failure | None:
+async def _check_listed(access: Access, dqlite_id: int) -> wire.Failure | None:
     """Return a failure unless the cluster lists the database. Dqlite would create it, and no backup would have it.
 
     After a restore, a grant can outlive its database until the next hook. A client retries after NOT_FOUND.
     """
+    database = access.database
     match await _query_controller(dqlite_id, _IS_LISTED, database):
         case wire.RowsPart(rows=((1,),), done=True):
             return None
         case wire.Failure() as failure:
             return _retryable(failure, "the database list")
+        case wire.RowsPart(rows=((0,),), done=True) if not isinstance(access, Grant):
+            remedy = "create it on a member, or issue a certificate for another database"
+            return wire.Failure(_SQLITE_AUTH, f"this certificate's database {database} does not exist: {remedy}")
         case _:
             return wire.Failure(
                 errors.NOT_FOUND, f"the cluster has no database {database}: see the controllers' status"
@@ -177,10 +185,11 @@ def _retryable(failure: wire.Failure, subject: str) -> wire.Failure:
     return wire.Failure(errors.NOT_FOUND, f"cannot read {subject} right now: {failure.message}")
 
 
-async def _confine(node: Stream, grant: Grant) -> wire.Failure | None:
+async def _confine(node: Stream, access: Access) -> wire.Failure | None:
     """Confine the open connection, or return the node's failure."""
-    max_pages = (grant.max_mib << 20) // size_limits.PAGE_BYTES
-    request = wire.Request(RequestType.QUERY_SQL, (0, f"SELECT {statements.CONFINE_FUNCTION}(?)"), (max_pages,))
+    max_pages = (access.max_mib << 20) // size_limits.PAGE_BYTES
+    sql = f"SELECT {statements.CONFINE_FUNCTION}(?){_AND_FORBID_WRITES if access.is_read_only else ''}"
+    request = wire.Request(RequestType.QUERY_SQL, (0, sql), (max_pages,))
     match _decode(await _exchange(node, wire.encode(request))):
         case wire.RowsPart(rows=((1,),), done=True):
             return None

@@ -29,12 +29,12 @@ def of_client(ip: str, hello: Hello, peer: Peer | None, keyring: Keyring | None)
     member = hello.controller_id
     application = ""
     origin = hello.origin or Origin()
-    if peer is not None and peer.grant is not None:
-        database = peer.grant.database
+    if peer is not None and isinstance(peer.access, grants.Grant):
+        database = peer.access.database
         owners = {} if keyring is None else grants.read_owners(keyring.directory)
         application = owners.get(database, database)
         member = ""
-    elif hello.program is not None:
+    elif hello.program is not None and (peer is None or peer.access is None):
         member = controller_of(hello.program.member)
     return WriteLock(
         database="",

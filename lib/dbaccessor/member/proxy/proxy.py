@@ -39,7 +39,6 @@ from dbaccessor.network.handshake import CLIENT_PURPOSES, Answer, Hello, Members
 from dbaccessor.network.raft_terms import Listener, TermReport, Terms, TermServer
 from dbaccessor.network.tls import tls_contexts
 from dbaccessor.network.tls.cert_files import BadCredentials
-from dbaccessor.network.tls.grants import Grant
 from dbaccessor.network.tls_stream import Stream, accept
 
 log = logging.getLogger(__name__)
@@ -219,8 +218,8 @@ class Proxy:
         async with asyncio.timeout(_PREAMBLE_SECONDS):
             peer = await self._authenticate(stream, ip)
             hello = await self._read_hello(stream, ip)
-        if peer is not None and peer.grant is not None:
-            await self._serve_application(stream, ip, peer.grant, hello)
+        if peer is not None and peer.access is not None:
+            await self._serve_application(stream, ip, peer, hello)
             return
         self._unidentified.pop(_current_task(), None)
         while True:
@@ -305,10 +304,10 @@ class Proxy:
         if terms is not None and raft_listener is not None and raft_listener.end() and self._fast_election is not None:
             await self._fast_election.start_if_leader_lost(terms)
 
-    async def _serve_application(self, stream: Stream, ip: str, grant: Grant, hello: Hello) -> None:
+    async def _serve_application(self, stream: Stream, ip: str, peer: tls_contexts.Peer, hello: Hello) -> None:
         task = _current_task()
-        if refusal := self.applications.admit(task, ip, grant, hello):
-            await self.applications.refuse(stream, ip, grant, refusal)
+        if refusal := self.applications.admit(task, ip, peer, hello):
+            await self.applications.refuse(stream, ip, peer, refusal)
             return
         self._unidentified.pop(task, None)
         with contextlib.suppress(TimeoutError):  # The connection was idle.

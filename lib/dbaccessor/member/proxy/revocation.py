@@ -60,12 +60,16 @@ class Accepted:
     peer: tls_contexts.Peer | None
     pump: Pump | None = None
 
+    @property
+    def is_read_only(self) -> bool:
+        return self.peer is not None and self.peer.access is not None and self.peer.access.is_read_only
+
     def may_be_busy(self) -> bool:
         """Return whether this is a member's program that is silent in a transaction, but within its own limit."""
         pump = self.pump
         if self.hello.program is None or pump is None or pump.pending_responses is None or pump.is_held:
             return False
-        if pump.activity is Activity.IDLE or (self.peer is not None and self.peer.grant is not None):
+        if pump.activity is Activity.IDLE or (self.peer is not None and self.peer.access is not None):
             return False
         return (
             _INQUIRY_SECONDS
@@ -103,7 +107,7 @@ class Admitted:
 
     def count_clients(self) -> int:
         """Return the number of client connections, excluding those of applications."""
-        connections = (guest for guest in self.connections.values() if guest.peer is None or guest.peer.grant is None)
+        connections = (guest for guest in self.connections.values() if guest.peer is None or guest.peer.access is None)
         return sum(guest.hello.purpose in CLIENT_PURPOSES for guest in connections)
 
     def add_locks(self, own: Answer) -> Answer:
@@ -166,7 +170,8 @@ class Admitted:
         clients = [
             (t, g, g.pump, g.pump.pending_responses)
             for t, g in self.connections.items()
-            if g.pump and g.pump.pending_responses
+            # A read-only client never gets the lock, so no writer must lose it for that client's sake.
+            if g.pump and g.pump.pending_responses and not g.is_read_only
         ]
         own_writers = list(local_writers.writers)
         has_waiters = any(pending_responses.lock_wait_seconds >= _WAIT_SECONDS for *_, pending_responses in clients)

@@ -29,7 +29,8 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote, unquote
 
-from dbaccessor.network.tls import openssl
+from dbaccessor.network.tls import client_limits, openssl
+from dbaccessor.network.tls.client_limits import ClientLimits
 from dbaccessor.support.text import pem
 
 DIRECTORY = "tls"
@@ -72,6 +73,7 @@ class Credentials:
     retired: tuple[str, ...]
     pem: bytes
     is_application: bool = False
+    limits: ClientLimits | None = None
 
     def at(self, moment: datetime.datetime) -> None:
         """Raise BadCredentials if the certificate is not valid at `moment`, which must have a time zone."""
@@ -104,7 +106,12 @@ def uri(controller_id: str) -> str:
 
 def controller_of(fields: Mapping[str, Any]) -> str:
     """Return the controller id in a `getpeercert` result, or "" for a program that is not a controller."""
-    return controller_named(name for kind, name in fields.get("subjectAltName", ()) if kind == "URI")
+    return controller_named(uris_of(fields))
+
+
+def uris_of(fields: Mapping[str, Any]) -> list[str]:
+    """Return the URIs in a `getpeercert` result."""
+    return [name for kind, name in fields.get("subjectAltName", ()) if kind == "URI"]
 
 
 def controller_named(uris: Iterable[str]) -> str:
@@ -136,8 +143,12 @@ def check(files: Mapping[str, bytes], controller_id: str | None) -> Credentials:
     chain_and_key = "".join((certificate, *chain)).encode() + files[KEY]
     not_before = _parse_time(fields["notBefore"])
     not_after = _parse_time(fields["notAfter"])
-    is_application = ("URI", APPLICATION_URI) in fields.get("subjectAltName", ())
-    return Credentials(owner_id, not_before, not_after, authorities, retired, chain_and_key, is_application)
+    is_application = APPLICATION_URI in uris_of(fields)
+    try:
+        limits = client_limits.parse(uris_of(fields))
+    except client_limits.UnknownLimits as error:
+        raise BadCredentials(f"{CERTIFICATE} cannot be used: {error}", "upgrade dbaccessor") from error
+    return Credentials(owner_id, not_before, not_after, authorities, retired, chain_and_key, is_application, limits)
 
 
 def _describe(certificate: str, key: bytes, authorities: Iterable[str]) -> dict[str, Any]:

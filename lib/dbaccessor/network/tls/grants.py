@@ -15,7 +15,7 @@ import hashlib
 import logging
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, ClassVar, Final
 
 import msgspec
 
@@ -39,6 +39,8 @@ class Grant(msgspec.Struct, frozen=True, rename="kebab", forbid_unknown_fields=T
     authority: str
     max_mib: Annotated[int, msgspec.Meta(ge=1, le=MAX_MIB)]
     max_connections: int
+
+    is_read_only: ClassVar[bool] = False
 
 
 def digest(database: str, authority: str) -> str:

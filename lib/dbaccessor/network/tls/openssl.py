@@ -12,6 +12,8 @@ from dbaccessor.support.text import pem
 
 _SHARED_MEMORY: Final = "/dev/shm"
 _NO_CHECK_TIME: Final = 0x200000  # X509_V_FLAG_NO_CHECK_TIME, for which `ssl` has no name.
+# X509_V_FLAG_IGNORE_CRITICAL. Set it only where a certificate's limits are then read (`client_limits`).
+ACCEPT_LIMITS: Final = 0x10
 
 
 def verifying(protocol: int, anchors: str) -> ssl.SSLContext:
@@ -47,7 +49,7 @@ def describe(certificate_and_key: bytes, anchors: str) -> dict[str, Any]:
     key.
     """
     verifier = verifying(ssl.PROTOCOL_TLS_SERVER, anchors)
-    verifier.verify_flags = ssl.VERIFY_DEFAULT | _NO_CHECK_TIME
+    verifier.verify_flags = ssl.VERIFY_DEFAULT | _NO_CHECK_TIME | ACCEPT_LIMITS
     owner = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     owner.check_hostname = False
     owner.verify_mode = ssl.CERT_NONE

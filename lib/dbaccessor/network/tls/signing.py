@@ -22,7 +22,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes, PrivateKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from dbaccessor.network.tls import cert_files
+from dbaccessor.network.tls import cert_files, client_limits
+from dbaccessor.network.tls.client_limits import ClientLimits
 
 LEAF_LIFETIME = datetime.timedelta(days=365)
 LEAF_RENEWAL = datetime.timedelta(days=120)  # Renew a certificate this long before it expires.
@@ -32,6 +33,8 @@ _BACKDATED = datetime.timedelta(days=1)
 # RFC 2606 reserves this domain, so no real host is in it.
 _NOWHERE = "invalid"
 _HOST = re.compile(r"[\w+.-]+://([^/:]+)")
+# Its value is ASN.1's NULL.
+_LIMITS_EXTENSION = x509.UnrecognizedExtension(x509.ObjectIdentifier(client_limits.EXTENSION_OID), b"\x05\x00")
 
 
 class BadRequest(ValueError):
@@ -132,10 +135,17 @@ def succeed(old: Authority, now: datetime.datetime, max_chain: int) -> Authority
     return Authority(new.key, new.certificate, (pem(link), *old.chain)[:max_chain])
 
 
-def sign(authority: Authority, request_text: str, controller_id: str, now: datetime.datetime) -> str:
+def sign(
+    authority: Authority,
+    request_text: str,
+    controller_id: str,
+    now: datetime.datetime,
+    limits: ClientLimits | None = None,
+) -> str:
     """Return a certificate for the key of this request and for this controller. Raises BadRequest or BadClock.
 
-    If `controller_id` is "", the certificate is for a program that uses the databases but is not a member.
+    If `controller_id` is "", the certificate is for a program that uses the databases but is not a member. Only
+    such a certificate can have `limits`.
     """
     issuer = x509.load_pem_x509_certificate(authority.certificate.encode())
     if now < issuer.not_valid_before_utc:
@@ -151,13 +161,34 @@ def sign(authority: Authority, request_text: str, controller_id: str, now: datet
         raise BadRequest(f"the certificate request from controller {controller_id} cannot be read") from error
     if not is_signed or not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
         raise BadRequest(f"the certificate request from controller {controller_id} is not signed with a P-256 key")
+    extensions = _describe_owner(controller_id, limits)
+    not_after = min(now + LEAF_LIFETIME, issuer.not_valid_after_utc)
+    builder = _builder(_NAME, key, issuer.not_valid_before_utc, not_after, issuer, extensions, authority=False)
+    if limits is not None:
+        builder = builder.add_extension(_LIMITS_EXTENSION, critical=True)
+    return pem(builder.sign(_load_key(authority.key), hashes.SHA256()))
+
+
+def _describe_owner(controller_id: str, limits: ClientLimits | None) -> tuple[x509.ExtensionType, ...]:
+    if limits is not None:
+        assert not controller_id
+        return _describe_client(limits.uri)
     purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
     # Controllers identify each other by the URI. Juju's own clients know no controller ids, and expect this host name.
     owner = [x509.UniformResourceIdentifier(cert_files.uri(controller_id)), x509.DNSName(cert_files.API_SERVER)]
-    extensions = (purposes, x509.SubjectAlternativeName(owner)) if controller_id else (purposes,)
-    not_after = min(now + LEAF_LIFETIME, issuer.not_valid_after_utc)
-    builder = _builder(_NAME, key, issuer.not_valid_before_utc, not_after, issuer, extensions, authority=False)
-    return pem(builder.sign(_load_key(authority.key), hashes.SHA256()))
+    return (purposes, x509.SubjectAlternativeName(owner)) if controller_id else (purposes,)
+
+
+def _describe_client(uri: str) -> tuple[x509.ExtensionType, ...]:
+    """Return the extensions of a certificate that has this URI, and that no server can use."""
+    purposes = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH])
+    return purposes, x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
+
+
+def limits_of(certificate: x509.Certificate) -> ClientLimits | None:
+    """Return a certificate's limits, or None if it has none. Raises UnknownLimits."""
+    names = extension(certificate, x509.SubjectAlternativeName)
+    return client_limits.parse(names.get_values_for_type(x509.UniformResourceIdentifier) if names else ())
 
 
 def new_application_credential(now: datetime.datetime) -> ApplicationCredential:
@@ -168,10 +199,7 @@ def new_application_credential(now: datetime.datetime) -> ApplicationCredential:
     authority = found(now)
     issuer = x509.load_pem_x509_certificate(authority.certificate.encode())
     key = ec.generate_private_key(ec.SECP256R1())
-    extensions = (
-        x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]),
-        x509.SubjectAlternativeName([x509.UniformResourceIdentifier(cert_files.APPLICATION_URI)]),
-    )
+    extensions = _describe_client(cert_files.APPLICATION_URI)
     validity = issuer.not_valid_before_utc, issuer.not_valid_after_utc
     builder = _builder(_NAME, key.public_key(), *validity, issuer, extensions, authority=False)
     certificate = builder.sign(_load_key(authority.key), hashes.SHA256())

@@ -23,8 +23,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from dbaccessor.network.tls import cert_files, grants, openssl
+from dbaccessor.network.tls import cert_files, client_limits, grants, openssl
 from dbaccessor.network.tls.cert_files import BadCredentials, Credentials
+from dbaccessor.network.tls.client_limits import Access, ClientLimits
 from dbaccessor.network.tls.grants import Grant
 from dbaccessor.support import files
 from dbaccessor.support.text import pem, reader
@@ -53,16 +54,18 @@ class Peer:
     """The owner of the other side's certificate. `controller_id` is "" for a program that is not a controller.
 
     `retired` means that the certificate's authority was replaced. Such a certificate identifies its owner, but permits
-    nothing. `grant` is set for an application's certificate, which permits only that grant.
+    nothing. `access` is set for an application's certificate or a limited one, which permits nothing else.
     """
 
     controller_id: str
     retired: bool = False
-    grant: Grant | None = None
+    access: Access | None = None
 
     def __str__(self) -> str:
-        if self.grant is not None:
-            return f"the application using {self.grant.database}"
+        if isinstance(self.access, ClientLimits):
+            return f"a client with {self.access}"
+        if self.access is not None:
+            return f"the application using {self.access.database}"
         return f"member {self.controller_id}" if self.controller_id else "a client"
 
 
@@ -75,15 +78,16 @@ class Contexts:
     _grants: Mapping[bytes, Grant] = field(default_factory=dict)
 
     def identify(self, connection: Any) -> Peer:
-        """Return the owner of the certificate that the finished handshake has verified."""
+        """Return the owner of the certificate that the finished handshake has verified. Raises OSError."""
         chain = _verified_chain(connection)
         if (grant := self._grants.get(chain[-1])) is not None:
-            return Peer("", grant=grant)
+            return Peer("", access=grant)
         try:
-            owner = cert_files.controller_of(connection.getpeercert())
-        except UnicodeDecodeError:
-            owner = ""
-        return Peer(owner, retired=chain[-1] not in self._trusted)
+            fields = connection.getpeercert()
+            limits = client_limits.parse(cert_files.uris_of(fields))
+        except (UnicodeDecodeError, client_limits.UnknownLimits) as error:
+            raise ConnectionRefusedError(f"its certificate cannot be read: {error}") from error
+        return Peer(cert_files.controller_of(fields), retired=chain[-1] not in self._trusted, access=limits)
 
 
 class Keyring:
@@ -136,6 +140,14 @@ class Keyring:
             if self._contexts is None:
                 self._reload()
             return self._contexts is not None and self._contexts.credentials.is_application
+
+    @property
+    def limits(self) -> ClientLimits | None:
+        """The limits in the certificate. None if it has none, or if there is no certificate."""
+        with self._lock:
+            if self._contexts is None:
+                self._reload()
+            return None if self._contexts is None else self._contexts.credentials.limits
 
     def problem(self) -> BadCredentials | None:
         """Return what is wrong with the current files, even if the last valid ones are still in use."""
@@ -241,6 +253,7 @@ def _contexts(credentials: Credentials, application_grants: Iterable[Grant] = ()
         openssl.load_chain(client, credentials.pem)
     except ssl.SSLError as error:
         raise BadCredentials(f"{cert_files.CERTIFICATE} cannot be used: {error.reason}", "replace the files") from error
+    server.verify_flags |= openssl.ACCEPT_LIMITS
     server.num_tickets = 0  # Disable session resumption, because a resumed session skips the certificate checks.
     return Contexts(credentials, server, client, trusted, _trust_applications(server, application_grants))
 

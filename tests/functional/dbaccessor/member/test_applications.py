@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 import dbaccessor
-from clusters.applications import MEMBERS, Application, publish
+from clusters.applications import MEMBERS, REQUESTS, Application, publish
 from clusters.applications import cluster as cluster
 from clusters.applications import shop as shop
 from clusters.applications import stack as stack
@@ -19,32 +19,6 @@ from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.network import handshake
 from dbaccessor.network.handshake import Hello, MembershipRequest
 from dbaccessor.sql import result_columns, statements, time_zone
-
-# Every request in libdqlite's protocol.h, with valid fields, and one that it does not have.
-REQUESTS = {
-    "leader": (0, (0,)),
-    "client": (1, (7,)),
-    "heartbeat": (2, (7,)),
-    "open": (3, ("controller", 0, "")),
-    "prepare": (4, (0, "SELECT 1")),
-    "exec": (5, (0,)),
-    "query": (6, (0,)),
-    "finalize": (7, (0,)),
-    "exec-sql": (8, (0, "CREATE TABLE t (x)")),
-    "query-sql": (9, (0, "SELECT 1")),
-    "interrupt": (10, (0,)),
-    "connect": (11, (7, "controller-7-7")),
-    "add": (12, (7, "controller-7-7")),
-    "assign": (13, (7, 0)),
-    "remove": (14, (7,)),
-    "dump": (15, ("controller",)),
-    "cluster": (16, (1,)),
-    "transfer": (17, (7,)),
-    "describe": (18, (0,)),
-    "weight": (19, (7,)),
-    "unknown": (20, (0,)),
-}
-
 
 # The handshake
 
@@ -123,6 +97,7 @@ def test_each_request_before_the_open(shop, name):
 @pytest.mark.parametrize("name", REQUESTS)
 def test_each_request_after_the_open(shop, name):
     expected = {"leader": wire.Server, "cluster": wire.Members, "exec-sql": wire.Result, "query-sql": wire.RowsPart}
+    expected["series"] = wire.Steps
 
     assert type(shop.opened().ask(*REQUESTS[name])) is expected.get(name, type(None))
 

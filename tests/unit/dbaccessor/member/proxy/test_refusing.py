@@ -17,8 +17,9 @@ from dbaccessor.client.sync import dialing
 from dbaccessor.network import handshake, peer_user
 from dbaccessor.network.dial import DialError, RefusedByPeer
 from dbaccessor.network.handshake import Answer, Hello
+from dbaccessor.network.tls.client_limits import ClientLimits
 from dbaccessor.network.tls.grants import Grant
-from dbaccessor.network.tls.tls_contexts import Keyring
+from dbaccessor.network.tls.tls_contexts import Keyring, Peer
 from message_facts import has_facts, with_facts
 from samples.certificate_authority import TestAuthority
 
@@ -217,6 +218,16 @@ def test_an_unexpected_error_is_logged_and_ends_only_its_connection(pair, monkey
 def test_an_application_whose_grant_has_ended_since_the_handshake_is_refused(start):
     applications = start("0").proxy.applications
 
-    refusal = applications.admit(Mock(), "127.0.0.1", Grant("shop", "", 1, 1), Hello(purpose="client"))
+    refusal = applications.admit(Mock(), "127.0.0.1", Peer("", access=Grant("shop", "", 1, 1)), Hello(purpose="client"))
 
     assert (refusal.code, refusal.label, applications.connections) == ("revoked", "lost", {})
+
+
+def test_a_limited_certificate_of_a_retired_authority_is_refused(start):
+    applications = start("0").proxy.applications
+    peer = Peer("", retired=True, access=ClientLimits("shop"))
+
+    refusal = applications.admit(Mock(), "127.0.0.1", peer, Hello(purpose="client"))
+
+    assert has_facts(refusal.reason, "authority", "replaced")
+    assert applications.connections == {}

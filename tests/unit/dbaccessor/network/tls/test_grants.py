@@ -31,7 +31,7 @@ def application(tmp_path):
 def test_damaged_authority_does_not_affect_the_other_grants(member, application):
     put(member.directory / grants.FILE_NAME, grants.render([Grant("blog", "damaged", 1, 1), GRANT]))
 
-    assert run_handshake(application.current(), member.current()) == (Peer("0"), Peer("", grant=GRANT))
+    assert run_handshake(application.current(), member.current()) == (Peer("0"), Peer("", access=GRANT))
 
 
 def test_a_member_does_not_accept_an_application_as_a_server(member, application):
