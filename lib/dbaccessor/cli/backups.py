@@ -30,7 +30,7 @@ from dbaccessor.backup import (
 from dbaccessor.backup.archive import Manifest
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import force_new_cluster
-from dbaccessor.cli import backup_files, history, interrupts
+from dbaccessor.cli import backup_files, history, interrupts, remote
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.client.aio.namespaces import Databases
 from dbaccessor.client.connectors import OutsideConnector
@@ -101,6 +101,16 @@ def export(source: Path, file: Path, database: str, at: str | None = None) -> No
         with progress.on_terminal(f"writing {database}"):
             _write_plain(unpacked, database, path)
     _report(file, f"is a plain SQLite file with the contents of {database} as of {plain(time)}")
+
+
+def export_remotely(client: remote.Client, file: Path, database: str) -> None:
+    """Like `export`, but on a machine that has only a client's certificate."""
+    _refuse_earlier_database(file)
+    start_time = datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds")
+    with backup_files.writing(file) as path, work_folder.inside(path.parent) as work_dir:
+        remote.download(client, database, work_dir / "copy.sqlite")
+        _write_plain(work_dir / "copy.sqlite", database, path)
+    _report(file, f"is a plain SQLite file with the contents of {database} as of {start_time}")
 
 
 def _refuse_earlier_database(file: Path) -> None:

@@ -19,6 +19,7 @@ from dbaccessor.cli import (
     member_status,
     members,
     recovery,
+    remote,
     restores,
     serving,
     sql,
@@ -86,17 +87,14 @@ def _execute(options: argparse.Namespace) -> int:
             directories = list(dict.fromkeys([directory, *map(paths.directory, options.more)]))
             request = recovery.Request(directories, options.use, options.into, options.salvage, options.force)
             return 0 if restores.recover(request, apply=options.apply, as_json=options.format == "json") else _FAILED
-        case "sql":
-            shell = sql.Shell(directory, options.database, may_write=options.write, as_json=options.format == "json")
-            shell.run(options.statement)
+        case "sql" | "export":
+            _use_database(directory, options)
         case "backup" if options.check:
             backups.check(options.file)
         case "backup" if options.keep:
             backups.back_up_into(directory, options.file, options.keep)
         case "backup":
             backups.back_up(directory, options.file)
-        case "export":
-            backups.export(directory, options.file, options.database, options.at)
         case "timeline":
             history.print_timeline(directory, options.database, options.statement, options.start, options.end)
         case "cancel-import":
@@ -109,6 +107,21 @@ def _execute(options: argparse.Namespace) -> int:
             )
             standard_output.print_lines(summary)
     return 0
+
+
+def _use_database(directory: Path, options: argparse.Namespace) -> None:
+    """Run a command that also works on another machine, with a client's certificate."""
+    client = remote.find_client(directory, options.members)
+    database = remote.default_database(client) if options.database is None else options.database
+    if options.command == "sql":
+        shell = sql.Shell(client or directory, database, may_write=options.write, output_format=options.format)
+        shell.run(options.statement)
+    elif client is None:
+        backups.export(directory, options.file, database, options.at)
+    elif options.at is None:
+        backups.export_remotely(client, options.file, database)
+    else:
+        raise errors.Refused("--at reads a member's data history: run it on a member's machine, with its directory")
 
 
 def _target(options: argparse.Namespace) -> restores.Target:

@@ -48,7 +48,8 @@ SERVE_OPTIONS: Final[dict[str, tuple[type, str]]] = {
 def make_parser() -> argparse.ArgumentParser:
     parser = standard_output.ArgumentParser(
         prog="dbaccessor",
-        description="Run and manage the members of a replicated SQLite cluster. Use it on a member's machine.",
+        description="Run and manage the members of a replicated SQLite cluster. Use it on a member's machine. With a"
+        " client's certificate, sql and export also work on other machines.",
     )
     parser.add_argument("--version", action="version", version=f"dbaccessor {__version__}")
     parser.add_argument("--state-dir", help=argparse.SUPPRESS)
@@ -120,11 +121,14 @@ def make_parser() -> argparse.ArgumentParser:
         action="store_true",
         help="restore as a separate cluster, so that the original can keep running",
     )
-    for command in (status, shell, recover):
+    _add_client_options(shell, export)
+    text = "the output format; default: text"
+    shell.add_argument("--format", choices=("text", "json", "csv"), default="text", help=text)
+    for command in (status, recover):
         command.add_argument(
             "--format", choices=("text", "json"), default="text", help="the output format; default: text"
         )
-    for command in (shell, export, timeline, import_command, cancel_import):
+    for command in (timeline, import_command, cancel_import):
         command.add_argument(
             "--database",
             "--namespace",
@@ -146,6 +150,18 @@ def make_parser() -> argparse.ArgumentParser:
             help="continue even if other members may still be running; their data is replaced too",
         )
     return parser
+
+
+def _add_client_options(*commands: argparse.ArgumentParser) -> None:
+    """Add the options of the commands that also accept a client's certificate directory."""
+    for command in commands:
+        text = f"the database's name; default: the certificate's only database, or else {DEFAULT_DATABASE}"
+        command.add_argument("--database", "--namespace", type=spelling.clean, help=text)
+        text = (
+            "on another machine, pass a client's certificate directory as DIRECTORY, and the members' addresses here,"
+            " separated by commas; default: the members file in that directory"
+        )
+        command.add_argument("--members", metavar="ADDRESSES", help=text)
 
 
 def _add_recover(add: Callable[[str, str], argparse.ArgumentParser]) -> argparse.ArgumentParser:

@@ -14,7 +14,7 @@ from typing import ClassVar
 import msgspec
 
 from dbaccessor import dbapi, errors
-from dbaccessor.cli import interrupts, shell
+from dbaccessor.cli import csv_records, interrupts, remote, shell
 from dbaccessor.dbapi import dumps, pragmas
 from dbaccessor.sql import display, statements
 from dbaccessor.sql.statements import Kind
@@ -37,25 +37,19 @@ class _Result(shell.Result, frozen=True, rename="kebab"):
 class Shell:
     """One run of `dbaccessor sql`, with its connection.
 
-    Each write is committed immediately, unless it follows BEGIN. With `as_json`, each result is printed as one line.
+    Each write is committed immediately, unless it follows BEGIN. `output_format` is "text", "csv", or "json", which
+    prints each result as one line.
     """
 
     max_statement_characters: ClassVar[int] = _MAX_STATEMENT_CHARACTERS
     failures: ClassVar[tuple[type[Exception], ...]] = (errors.DbAccessorError, dbapi.Error, standard_output.Unprintable)
 
-    def __init__(self, directory: Path, database: str, *, may_write: bool, as_json: bool) -> None:
-        if not paths.has_member(directory):
-            with contextlib.suppress(FileNotFoundError):
-                next(directory.iterdir(), None)  # Raises PermissionError for the wrong user.
-            if member_client.ask(directory) is None:
-                raise errors.Refused(
-                    f"no member has run in {directory}: specify a member's state directory before the SQL"
-                )
-        self._connection = dbapi.connect(directory, database=database, autocommit=True)
+    def __init__(self, source: Path | remote.Client, database: str, *, may_write: bool, output_format: str) -> None:
+        self._connection = _connect_locally(source, database) if isinstance(source, Path) else source.connect(database)
         self._connection.text_factory = _text_or_bytes
         self.database = database
         self.may_write = may_write
-        self._as_json = as_json
+        self._output_format = output_format
         self._executed_count = 0
         self._is_interactive = False
         self._pending: collections.deque[tuple[int, str]] = collections.deque()  # With their line numbers.
@@ -145,8 +139,13 @@ class Shell:
         return _fetch(self._connection.execute(query))
 
     def print_result(self, document: object, lines: Iterable[str], *, is_data: bool = False) -> None:
-        if self._as_json:
+        if self._output_format == "json":
             standard_output.print_json(json.dumps(msgspec.to_builtins(document)))
+        elif self._output_format == "csv" and isinstance(document, shell.Result):
+            if document.columns:
+                standard_output.print_data(csv_records.render(document), csv_records.ENDING)
+            else:
+                standard_output.print_lines(lines, sys.stderr)  # A row count would look like a record.
         elif is_data:
             standard_output.print_data(lines)
         else:
@@ -154,6 +153,15 @@ class Shell:
 
     def warn(self, sentence: str) -> None:
         standard_output.warn(plain(sentence))
+
+
+def _connect_locally(directory: Path, database: str) -> dbapi.Connection:
+    if not paths.has_member(directory):
+        with contextlib.suppress(FileNotFoundError):
+            next(directory.iterdir(), None)  # Raises PermissionError for the wrong user.
+        if member_client.ask(directory) is None:
+            raise errors.Refused(f"no member has run in {directory}: specify a member's state directory before the SQL")
+    return dbapi.connect(directory, database=database, autocommit=True)
 
 
 def _fetch(cursor: dbapi.Cursor) -> _Result:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime
 import enum
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Any, ClassVar
@@ -18,10 +18,9 @@ from controller.hactl.output import Format
 from controller.unit import control_client
 from controller.unit.failure import USAGE, Failure
 from dbaccessor import errors
+from dbaccessor.cli import csv_records, status_view
 from dbaccessor.cli import shell as loop
-from dbaccessor.cli import status_view
-from dbaccessor.sql import display, time_zone
-from dbaccessor.support.sanitize import plain
+from dbaccessor.sql import time_zone
 from dbaccessor.support.text import reader, standard_output
 
 # hactl waits this much longer than the request's deadline, because the response may still be in transit.
@@ -29,8 +28,6 @@ _GRACE_SECONDS = 5.0
 _MAX_STATEMENT_CHARACTERS = 4 << 20  # control.socket rejects larger requests.
 _TERMINAL_ROWS = 1000
 _MAX_ROWS = 100_000  # controllerd returns no more.
-# A spreadsheet evaluates a cell that starts with one of these.
-_FORMULA_PREFIXES = ("=", "+", "-", "@")
 
 
 class SqlFormat(enum.StrEnum):
@@ -105,7 +102,7 @@ class Shell:
             output.print_json(document, self.indent)
             return
         if self.format is SqlFormat.CSV and isinstance(document, Answer):
-            output.print_data(csv(document), ending="\r\n")
+            output.print_data(csv_records.render(document), ending=csv_records.ENDING)
         elif is_data:
             output.print_data(lines)
         else:
@@ -221,33 +218,6 @@ def _describe_effect(preview: Outcome) -> str:
 
 def _format_row_count(outcome: Outcome) -> str:
     return "1 row" if outcome.rows_affected == 1 else f"{outcome.rows_affected} rows"
-
-
-def csv(answer: Answer) -> Iterator[str]:
-    """Yield RFC 4180 records. Only strings are quoted, so 7 differs from "7", and NULL from "".
-
-    Raises Failure for a string that a spreadsheet would run.
-    """
-    for row in (answer.columns, *answer.rows):
-        yield ",".join(map(_format_csv_field, row))
-
-
-def _format_csv_field(value: object) -> str:
-    if not isinstance(value, str):
-        return "" if value is None else display.as_text(value)
-    if _is_formula(value):
-        raise Failure(
-            f"a spreadsheet would run the string {plain(value, 40)} as a formula: use --format json, or prefix it with"
-            " an apostrophe in the query, as in '''' || name"
-        )
-    return '"{}"'.format(value.replace('"', '""'))
-
-
-def _is_formula(text: str) -> bool:
-    """Return whether a spreadsheet could call a function or a program, unlike for a phone number or `@name`."""
-    text = text.lstrip()
-    may_call = text.startswith("=") or (text.startswith(_FORMULA_PREFIXES) and ("(" in text or "|" in text))
-    return may_call and any(map(str.isalpha, text))
 
 
 def _check_text(text: str) -> None:

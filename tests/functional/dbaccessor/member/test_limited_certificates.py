@@ -209,6 +209,16 @@ def test_the_db_api_reads_and_reports_each_refused_write(reader, writer):
                 assert connection.execute("SELECT x FROM t").fetchall() == [(1,)]
 
 
+def test_a_transaction_like_sqlite3s_reads_one_snapshot(reader, writer):
+    connection = dbaccessor.connect(tls=reader.folder, database=reader.database, like_sqlite3=True)
+    connection.execute("BEGIN")
+    rows = connection.execute("SELECT x FROM t").fetchall()
+
+    assert isinstance(writer.opened().execute("DELETE FROM t"), wire.Result)
+
+    assert connection.execute("SELECT x FROM t").fetchall() == rows == [(1,)]
+
+
 def test_the_asynchronous_client_reads_and_reports_a_refused_write(reader):
     async def play():
         async with await dbaccessor.connect_async(tls=reader.folder, database=reader.database) as database:

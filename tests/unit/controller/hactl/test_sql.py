@@ -16,9 +16,8 @@ from controller.controllerd.control import database_routes
 from controller.hactl.app import app
 from controller.hactl.verbs import sql
 from controller.hactl.verbs.sql import Answer
-from controller.unit.failure import Failure
 from dbaccessor import errors
-from dbaccessor.cli import shell
+from dbaccessor.cli import csv_records, shell
 from fakes.sqlite_database import SqliteDatabase
 from message_facts import with_facts
 from samples.statuses import typed
@@ -27,7 +26,7 @@ from samples.statuses import typed
 def test_csv_keeps_strings_exact_and_distinguishes_them_from_numbers_and_nulls():
     rows = ((7, "7"), (None, ""), (-1.5, 'a "b",\nc'), ({"blob": "00"}, "+44 (20) 7"), ("\tx", "'y"))
 
-    assert list(sql.csv(Answer(("n", "-1"), rows))) == [
+    assert list(csv_records.render(Answer(("n", "-1"), rows))) == [
         '"n","-1"',
         '7,"7"',
         ',""',
@@ -39,14 +38,14 @@ def test_csv_keeps_strings_exact_and_distinguishes_them_from_numbers_and_nulls()
 
 @pytest.mark.parametrize("text", ["@alice", "- buy milk", "-1e5", "+1 555 x12", "-----BEGIN CERTIFICATE-----"])
 def test_csv_has_ordinary_text_that_starts_like_a_formula(text):
-    assert list(sql.csv(Answer(("name",), ((text,),)))) == ['"name"', f'"{text}"']
+    assert list(csv_records.render(Answer(("name",), ((text,),)))) == ['"name"', f'"{text}"']
 
 
 @pytest.mark.parametrize("formula", ["=A1", " @SUM(1)", "\t+cmd|x", "-1+f()"])
 def test_csv_with_a_formula_fails_before_any_output(capsys, formula):
     back_end = sql.Shell(Path("/nowhere"), "controller", sql.SqlFormat.CSV, None, 1.0, False)
 
-    with pytest.raises(Failure, match=with_facts("formula", "--format json", "apostrophe")):
+    with pytest.raises(back_end.failures, match=with_facts("formula", "--format json", "apostrophe")):
         back_end.print_result(Answer(("name",), (("ann",), (formula,))), ())
 
     assert capsys.readouterr().out == ""
