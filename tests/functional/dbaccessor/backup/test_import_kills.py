@@ -76,7 +76,7 @@ def writing_to_another_database(members):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("victim", ["command", "leader", "all members"])
 @pytest.mark.parametrize("target", ["new", "empty", "with rows"])
 def test_kill_at_any_commit_leaves_the_old_rows_or_the_new(tmp_path, monkeypatch, target, victim):

@@ -15,7 +15,7 @@ from clusters.imports import ITEMS, SUMMARY, add, wait_for_commits, write
 from clusters.interrupted_commits import is_interrupted
 from clusters.loopback import Cluster
 from dbaccessor import errors
-from dbaccessor.backup import loading, page_requests
+from dbaccessor.backup import loading, page_requests, sqlite_header
 from dbaccessor.backup.archive import PAGE_BYTES
 from dbaccessor.backup.page_requests import Target
 from dbaccessor.cli import entry_point
@@ -23,6 +23,7 @@ from dbaccessor.client.aio import schema
 from dbaccessor.dqlite.protocol.calls import encode_query
 from dbaccessor.sql import marks
 from message_facts import has_facts, with_facts
+from samples import releases
 
 ADDRESS = f"127.81.{os.getpid() % 250}.3"
 
@@ -271,6 +272,16 @@ def test_older_leader_is_refused_before_anything_changes(on_one_node, tmp_path, 
     on_one_node(play)
 
 
+@pytest.mark.parametrize("release", releases.SUPPORTED)
+def test_command_names_the_remedy_to_a_member_of_the_previous_release(tmp_path, capsys, release):
+    releases.unpack(releases.COMMITS[release], tmp_path, "lib")
+
+    with served_members.ready_member(tmp_path / "data", ADDRESS, variables={"PYTHONPATH": str(tmp_path / "lib")}):
+        assert entry_point.main(["import", str(tmp_path / "data"), str(items(tmp_path, 2))]) == 1
+
+    assert has_facts(capsys.readouterr().err, "upgrading all members")
+
+
 def test_leader_commits_no_pages_that_would_damage_a_database(on_one_node, tmp_path):
     async def play(databases):
         shop = databases.database("shop")
@@ -321,3 +332,29 @@ def test_applications_and_the_controller_database_have_no_access_to_pages(on_one
                     await use_pages()
 
     on_one_node(play)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_file_that_crosses_the_lock_page_is_loaded(on_one_node, tmp_path, monkeypatch):
+    monkeypatch.undo()  # Use steps of the normal size.
+    file = write(tmp_path / "large", ITEMS.format(rows=1040).replace("randomblob(1000)", "zeroblob(1 << 20)"))
+    assert file.stat().st_size > sqlite_header.LOCK_PAGE * PAGE_BYTES
+
+    async def play(databases):
+        await add(databases, file, "shop")
+
+        intact_rows = "SELECT count(*) FROM item WHERE content = zeroblob(1 << 20)"
+        assert await databases.database("shop").scalar(intact_rows, deadline_seconds=300) == 1040
+
+    on_one_node(play)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_replacement_of_the_largest_permitted_size_fits_in_a_transaction(tmp_path):
+    script = ITEMS.replace("randomblob(1000)", "zeroblob(1 << 20)")
+    with served_members.Served(tmp_path):
+        for rows, status in ((1, 0), (107, 0), (108, 1)):
+            file = write(tmp_path / f"{rows}.sqlite", script.format(rows=rows))
+            assert entry_point.main(["import", str(tmp_path / "0"), str(file), "--replace"]) == status
