@@ -42,7 +42,7 @@ def quick_rules() -> dict[str, Any]:
     rules = relations.alert_rules(TOPOLOGY)
     for group in rules["groups"]:
         for rule in group["rules"]:
-            rule["for"] = f"{3 * int(rule['for'].removesuffix('m'))}s"
+            rule["for"] = f"{3 * int(rule.get('for', '0m').removesuffix('m'))}s"
             rule["expr"] = rule["expr"].replace("[2m]", "[6s]")
     return rules
 
