@@ -177,9 +177,17 @@ static void give_back(struct account *account, int64_t bytes, bool closes)
 	}
 }
 
-static int64_t current_written_bytes(void)
+static int64_t current_written_bytes(const struct account *account)
 {
-	return current.db == NULL ? 0 : dbaccessor_written_bytes(current.db);
+	int64_t bytes = current.db == NULL ? 0 : dbaccessor_written_bytes(current.db);
+
+	/* Only VACUUM attaches a database. It builds the pages of its transaction there, in memory. */
+	if (bytes > 0 && sqlite3_db_name(current.db, 2) != NULL) {
+		pthread_mutex_lock(&lock);
+		bytes = account->used_bytes;
+		pthread_mutex_unlock(&lock);
+	}
+	return bytes;
 }
 
 struct account *budget_open_account(void)
@@ -260,7 +268,7 @@ static bool admit(int64_t bytes)
 	if (current.is_aborted != NULL && *current.is_aborted) {
 		return refuse(account, REFUSED_AS_ABORTED);
 	}
-	int64_t written_bytes = current_written_bytes();
+	int64_t written_bytes = current_written_bytes(account);
 	if (written_bytes > transaction_limit_bytes) {
 		return refuse(account, REFUSED_FOR_TRANSACTION);
 	}
@@ -380,7 +388,7 @@ void budget_suspend(void)
 void budget_leave(struct account *account)
 {
 	current.account = NULL;
-	take(account, 0, current_written_bytes());
+	take(account, 0, current_written_bytes(account));
 	if (stack.went_deep) {
 		trim_stack();
 	}

@@ -61,7 +61,6 @@ struct client {
 	sqlite3 *db;
 	int64_t max_pages;
 	bool is_confined;
-	bool may_vacuum;
 	bool runs_own_sql;
 	bool runs_shared_sql;
 	struct series *compiling_series; /* NULL unless a series is compiling a statement. */

@@ -7,9 +7,6 @@
 #include "client.h"
 
 #define FUNCTION "ha_controller_confine"
-#define VACUUM_FUNCTION "ha_controller_permit_vacuum"
-/* A VACUUM replicates all pages that are in use as one transaction. */
-#define MAX_VACUUM_PAGES 1024
 
 /* The pragmas that dbaccessor.sql.statements accepts, and those that the client or SQLite's modules send. */
 static const char *const PRAGMAS_WITH_ANY_VALUE[] = {
@@ -43,10 +40,18 @@ static bool is_among(const char *name, const char *const *names)
 	return false;
 }
 
+/* VACUUM attaches a temporary database while it runs. VACUUM INTO would attach a file of the client's choice. */
+static bool runs_plain_vacuum(const struct client *client)
+{
+	const struct exec *exec = client->gateway->leader->exec;
+	return exec != NULL && sqlite3_stmt_busy(exec->stmt) && sqlite3_stricmp(sqlite3_sql(exec->stmt), "VACUUM") == 0;
+}
+
 static bool is_allowed(const struct client *client, int action, const char *first, const char *second)
 {
 	switch (action) {
-	case SQLITE_ATTACH: /* VACUUM attaches its target too. */
+	case SQLITE_ATTACH:
+		return runs_plain_vacuum(client);
 	case SQLITE_DETACH:
 		return false;
 	case SQLITE_PRAGMA:
@@ -98,11 +103,6 @@ static int authorize(void *data, int action, const char *first, const char *seco
 		return SQLITE_DENY;
 	}
 	client->has_own_settings |= action == SQLITE_PRAGMA && second != NULL && is_among(first, SETTINGS);
-	/* VACUUM attaches a temporary file, whose name is empty. */
-	if (action == SQLITE_ATTACH && client->may_vacuum && first != NULL && *first == '\0') {
-		client->may_vacuum = false;
-		return SQLITE_OK;
-	}
 	if (action == SQLITE_TRANSACTION || action == SQLITE_SAVEPOINT) {
 		client->has_lost_transaction = false;
 	}
@@ -127,29 +127,10 @@ static void confine(sqlite3_context *context, int count, sqlite3_value **argumen
 	}
 	if (code == SQLITE_OK) {
 		client->is_confined = true;
-		client->may_vacuum = false;
 		client->max_pages = max_pages;
 		sqlite3_result_int(context, 1);
 	} else {
 		sqlite3_result_error_code(context, code);
-	}
-}
-
-/* Permits one VACUUM, if the database is nearly empty. See lib/dbaccessor/client/aio/shrinking.py. */
-static void permit_vacuum(sqlite3_context *context, int count, sqlite3_value **arguments)
-{
-	(void)count, (void)arguments;
-	struct client *client = sqlite3_user_data(context);
-	const char *sql = "SELECT page_count - freelist_count FROM pragma_page_count, pragma_freelist_count";
-	sqlite3_stmt *statement = NULL;
-
-	client->may_vacuum = !client->is_confined &&
-			     sqlite3_prepare_v2(client->db, sql, -1, &statement, NULL) == SQLITE_OK &&
-			     sqlite3_step(statement) == SQLITE_ROW &&
-			     sqlite3_column_int(statement, 0) <= MAX_VACUUM_PAGES;
-	sqlite3_finalize(statement);
-	if (!client->may_vacuum) {
-		sqlite3_result_error(context, "only a controller may shrink a database, and only an empty one", -1);
 	}
 }
 
@@ -158,11 +139,6 @@ int confinement_set_up(struct client *client, sqlite3 *db)
 	int flags = SQLITE_UTF8 | SQLITE_DIRECTONLY;
 
 	client->is_confined = false;
-	client->may_vacuum = false;
 	sqlite3_set_authorizer(db, authorize, client);
-	int code = sqlite3_create_function(db, FUNCTION, 1, flags, client, confine, NULL, NULL);
-	if (code == SQLITE_OK) {
-		code = sqlite3_create_function(db, VACUUM_FUNCTION, 0, flags, client, permit_vacuum, NULL, NULL);
-	}
-	return code;
+	return sqlite3_create_function(db, FUNCTION, 1, flags, client, confine, NULL, NULL);
 }

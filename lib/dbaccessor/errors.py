@@ -92,6 +92,7 @@ NOT_FOUND: Final = 12
 FULL: Final = 13
 TOO_BIG: Final = 18
 CONSTRAINT: Final = 19
+AUTH: Final = 23
 RANGE: Final = 25
 BUSY_SNAPSHOT: Final = BUSY | 2 << 8
 FOREIGN_KEY: Final = CONSTRAINT | 3 << 8

@@ -26,7 +26,7 @@ EXCLUDED = {
         BlobTests.* SerializeTests.* *.test_interrupt *.test_connection_config""",
     "libdqlite would cut a text at NUL, so it is refused.": """
         *WithEmbeddedZeroBytes.* *.test_execute_arg_string_with_zero_byte *.test_string_with_null_character""",
-    "VACUUM and PRAGMA count_changes are refused.": "*.test_rowcount_vaccuum SpecialCommandTests.test_pragma",
+    "PRAGMA count_changes is refused.": "SpecialCommandTests.test_pragma",
     "As documented since 0.3.0, what is refused before it is sent raises ProgrammingError.": """
         *.test_script_syntax_error *.test_cursor_executescript_with_* *.test_string_with_surrogates
         *.test_too_large_int""",

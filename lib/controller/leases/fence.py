@@ -105,6 +105,12 @@ class FencedDatabase:
         """Read without checking the fence. Use this only to watch for changes: it is cheap, but may be stale."""
         return await self._database.read(sql, params, consistency=consistency, deadline_seconds=deadline_seconds)
 
+    async def vacuum(self, *, deadline_seconds: float = 10) -> None:
+        """Run VACUUM. It changes no data, so it needs no fence."""
+        self._responsibility.check()
+        self._check_open()
+        await self._database.execute("VACUUM", deadline_seconds=deadline_seconds)
+
     async def _raise_fence(self, deadline: float) -> None:
         self._responsibility.check()
         self._check_open()

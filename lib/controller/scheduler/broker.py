@@ -220,7 +220,11 @@ class _JobConnection:
         if statement.kind is Kind.READ:
             return await self._run_alone(request, read_only=True)
         async with self._holding_write_lock():
-            return await self._run_alone(request, read_only=False)
+            if statement.verb != "VACUUM":
+                return await self._run_alone(request, read_only=False)
+            async with self._limits.statement():
+                await self._database.vacuum(deadline_seconds=TRANSACTION_SECONDS)
+            return _EMPTY_RESULT
 
     async def _run_alone(self, request: _JobRequest, *, read_only: bool) -> Result:
         """Run one statement in a transaction of its own."""

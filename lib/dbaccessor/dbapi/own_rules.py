@@ -79,6 +79,11 @@ class OwnRules(Rules):
         else:
             super().set_foreign_keys(is_on)
 
+    def vacuum(self, statement: Statement) -> None:
+        if self._has_only_ddl():  # sqlite3 would have committed it.
+            self.end_transaction("COMMIT")
+        super().vacuum(statement)
+
     def _has_only_ddl(self) -> bool:
         unexpected = self._unexpected
         return unexpected is not None and unexpected.transaction.is_open and unexpected.has_only_ddl

@@ -8,7 +8,6 @@ import sqlite3
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from dbaccessor import errors
 from dbaccessor.dbapi import case_sensitive_like, counters, dumps, exceptions, hidden_tables, pragma_answers, rewriting
 from dbaccessor.dbapi.functions import Functions
 from dbaccessor.dbapi.limits import Limits
@@ -92,8 +91,6 @@ class Preparer:
 
     def _check(self, statement: Statement, sql: str) -> Statement:
         """Return the statement that was read from `sql`, unless this connection cannot run it."""
-        if statement.verb == "VACUUM":
-            raise errors.Refused(statements.NO_VACUUM)
         if len(statement.parameters) > self.limits.values[sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER]:
             raise exceptions.OperationalError("too many SQL variables")
         if self._functions.names:

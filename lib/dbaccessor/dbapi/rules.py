@@ -98,6 +98,11 @@ class Rules:
         if not self.session.transaction.is_open:  # SQLite too ignores the pragma within a transaction.
             self.session.foreign_keys = is_on
 
+    def vacuum(self, statement: Statement) -> None:
+        """Run VACUUM, which never begins a transaction."""
+        self.trace.show(statement.sql)
+        self.transactions.vacuum(statement)
+
     def abandon(self) -> None:
         """Roll back without a request."""
         self.transactions.abandon()

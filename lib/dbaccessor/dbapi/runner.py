@@ -62,6 +62,9 @@ class Runner:
         statement, edits = prepared
         values = self._bind(statement, parameters)
         rules = self._rules
+        if statement.verb == "VACUUM":
+            rules.vacuum(statement)
+            return NOTHING, False
         rules.begin_for(statement, in_script=in_script)
         if rules.trace.callback is not None:
             rules.trace.show(rewriting.expanded(sql, values))

@@ -243,6 +243,12 @@ class Transactions:
             self._record.has_inserted = True
         return result
 
+    def vacuum(self, statement: Statement) -> None:
+        if self.is_open:
+            raise errors.Refused(statements.VACUUM_IN_TRANSACTION, code=errors.ERROR)
+        self.check_writable()
+        self.wait_for(self._session.run, statement, ())
+
     def accepts_series(self, step_count: int) -> bool:
         return self._session.accepts_series(step_count)
 

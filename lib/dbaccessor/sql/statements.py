@@ -30,7 +30,7 @@ MAX_SUBQUERY_LEVELS: Final = 4000
 # FTS5 evaluates a chain of NOT by recursion.
 MAX_NEGATIONS: Final = 50_000
 _NEGATION: Final = re.compile(r"\bNOT\b")
-NO_VACUUM: Final = "VACUUM is not possible: it would replicate the whole database at once. Free pages are used again"
+VACUUM_IN_TRANSACTION: Final = "cannot VACUUM from within a transaction"  # This is SQLite's wording.
 # Programs repeat their statements, and each layer parses them again. Longer statements use a cache bounded by size.
 MAX_SHORT_CHARACTERS: Final = 2000
 _MAX_LONG_CHARACTERS: Final = 2 << 20
@@ -229,6 +229,8 @@ def _read(sql: str) -> Statement:
         kind = Kind.SAVEPOINT
     if verb == "EXPLAIN" and re.match("EXPLAIN (QUERY PLAN )?PRAGMA", " ".join(word.text for word in words[:4])):
         raise errors.Refused("EXPLAIN PRAGMA is not supported: SQLite executes many pragmas while compiling them")
+    if verb == "VACUUM" and [token.text.upper() for token in tokens[1:]] not in ([], ["MAIN"]):
+        raise errors.Refused("only a plain VACUUM is supported: to write a copy to a file, use `dbaccessor export`")
     _check_hidden_writes(tokens)
     internal_tables.check_statement(sql, tokens)
     _check_common_tables(tokens)

@@ -1,6 +1,5 @@
 """Restoring and dropping one database on real nodes, with interruptions, while the others are in use."""
 
-import asyncio
 import contextlib
 import itertools
 import sqlite3
@@ -19,8 +18,6 @@ from controller.node import Databases
 from controller.unit.database_records import Change, Record
 from dbaccessor import errors
 from dbaccessor.backup import archive, loading, sqlite_files
-from dbaccessor.dqlite.protocol import wire
-from dbaccessor.dqlite.protocol.calls import encode_query
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.epoch import Epoch
 from dbaccessor.state.reading import DATA
@@ -241,35 +238,6 @@ def test_request_based_on_an_outdated_record_changes_nothing(cluster):
         assert await record_of(databases, "app-shop") == related
         assert await databases.names() == ("controller", "app-shop", "app-worker")
         assert await databases.database("app-shop").scalar("SELECT count(*) FROM item") == 5000
-
-    on_one_node(cluster, play)
-
-
-@pytest.mark.parametrize(
-    "requests",
-    [
-        ["VACUUM"],
-        ["SELECT ha_controller_confine(100)", "SELECT ha_controller_permit_vacuum()"],
-        ["SELECT ha_controller_permit_vacuum()", "SELECT ha_controller_confine(100)", "VACUUM"],
-        ["SELECT ha_controller_permit_vacuum()", "ATTACH 'other' AS other"],
-        ["SELECT ha_controller_permit_vacuum()", "VACUUM", "VACUUM"],
-    ],
-)
-def test_the_engine_permits_one_vacuum_and_none_to_an_application(cluster, requests):
-    async def send(connection, sql):
-        if sql.startswith("SELECT"):
-            await connection.ask_rows(encode_query(sql, ()), 10)
-        else:
-            await connection.ask(wire.Request(wire.RequestType.EXEC_SQL, (0, sql)), wire.Result, 10)
-
-    async def play(_, databases):
-        await databases.create("app-shop")
-        async with await databases.connector.to_leader(deadline=asyncio.get_running_loop().time() + 10) as connection:
-            await connection.open_database("app-shop")
-            for sql in requests[:-1]:
-                await send(connection, sql)
-            with pytest.raises(errors.Refused):
-                await send(connection, requests[-1])
 
     on_one_node(cluster, play)
 

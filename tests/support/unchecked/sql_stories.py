@@ -196,7 +196,6 @@ def spilled_transactions(r: random.Random) -> Steps:
 
 
 def shrinking_database(r: random.Random) -> Steps:
-    """Only a member's credential may vacuum."""
     yield execute(f"PRAGMA auto_vacuum = {r.choice(('FULL', 'INCREMENTAL'))}")
     yield execute("VACUUM")
     yield execute(_anew("shrinking", "AS SELECT zeroblob(3000000) AS a"))

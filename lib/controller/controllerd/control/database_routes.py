@@ -111,11 +111,15 @@ class DatabaseRoutes:
 
     async def _write(self, request: SqlRequest, seconds: float) -> dict[str, Any]:
         await quorum.require(self._status)
-        _statement = await _parse(statements.read, request.sql)  # As in `_read`.
+        statement = await _parse(statements.read, request.sql)  # As in `_read`.
         dropped_table = await _parse(statements.dropped_table, request.sql)
         deadline = asyncio.get_running_loop().time() + seconds
         await self._require_listed(request, seconds)
         database = self._worker.databases.unlisted(request.namespace)
+        if statement.verb == "VACUUM":  # It cannot be rolled back, and changes no row.
+            if request.apply:
+                await database.execute(request.sql, request.params, deadline_seconds=retry.left(deadline))
+            return {"rows-affected": 0, "applied": request.apply}
         with contextlib.suppress(_RollBack):
             async with database.transaction(deadline_seconds=retry.left(deadline)) as transaction:
                 dropped_rows = await _rows_dropped(transaction, dropped_table)

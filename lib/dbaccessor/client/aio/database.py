@@ -32,6 +32,7 @@ from dbaccessor.client.aio.transaction import PoolRoute, Transaction
 from dbaccessor.client.aio.watch import Watch
 from dbaccessor.client.aio.write_order import Turn, WriteOrder
 from dbaccessor.client.connectors import Connector, OutsideConnector
+from dbaccessor.client.core import vacuum
 from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.instruments import Namespace, RequestMetrics
 from dbaccessor.dqlite.protocol.calls import Call
@@ -250,6 +251,9 @@ class Database:
                     f"this {statement.verb} statement would have no effect, because its result lasts only until its"
                     " transaction ends: run it in the transaction that needs it"
                 )
+            if statement.verb == "VACUUM":
+                statement.bind(params)
+                return await self._vacuum(request, deadline)
             if not statement.counts_rows:
                 return await self._run(lambda tx: tx.execute(sql, params), request, deadline)
             statement = statement.with_rowid if statement.is_upsert else statement
@@ -263,6 +267,14 @@ class Database:
             finally:
                 last_write.note()
             return Counters().note(statement, result)
+
+    async def _vacuum(self, request: RequestMetrics, deadline: float) -> Result:
+        route = self._route(False, deadline)
+        async with self._order.transaction(deadline):
+            request.attempt()
+            await route.retries().run(vacuum.attempt, route, self.name, deadline)
+        request.answered()
+        return Result(None, 0)
 
     async def _take_outcome(self, write: Write, request: RequestMetrics) -> Result:
         """Return the result that a group has set for the write, or raise its error."""

@@ -15,19 +15,17 @@ from dbaccessor import errors
 from dbaccessor.client import retry
 from dbaccessor.client.aio.transaction import Transaction
 from dbaccessor.client.connectors import Connector
+from dbaccessor.client.core import vacuum
 from dbaccessor.dqlite.protocol import wire
 
 log = logging.getLogger(__name__)
 
 POSTPONED: Final = "namespace_to_shrink"
 _MAX_SECONDS: Final = 5.0
-# The name may have been reused, and a VACUUM could change the rowids in the new tables.
-_HAS_NO_TABLES: Final = "NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*')"
-_IS_NEEDED: Final = f"SELECT freelist_count > 0 AND {_HAS_NO_TABLES} FROM pragma_freelist_count"
-# The function permits one VACUUM (engine/src/confinement.c). Both statements go in one request, because the caller
-# could stall between two requests. The query returns no rows.
-_VACUUM: Final = wire.Request(
-    wire.RequestType.EXEC_SQL, (0, f"SELECT 1 WHERE iif({_HAS_NO_TABLES}, ha_controller_permit_vacuum(), 0); VACUUM")
+# The name may have been reused, and then the database must not be locked and rewritten.
+_IS_NEEDED: Final = (
+    "SELECT freelist_count > 0 AND NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*')"
+    " FROM pragma_freelist_count"
 )
 
 
@@ -39,7 +37,7 @@ async def shrink(connector: Connector, name: str, *, deadline_seconds: float = _
             await connection.prepare(name, writes=True, deadline_seconds=retry.left(deadline))
             if not (await connection.query(_IS_NEEDED, deadline_seconds=retry.left(deadline))).scalar():
                 return True
-            await connection.ask(_VACUUM, wire.Result, retry.left(deadline), changes=True)
+            await connection.ask(vacuum.REQUEST, wire.Result, retry.left(deadline), changes=True)
     except (errors.DbAccessorError, OSError) as error:
         log.info("the memory of deleted database %s will be freed later: %s", name, error)
         return False

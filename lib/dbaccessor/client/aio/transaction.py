@@ -218,7 +218,7 @@ class Transaction:
         if statement.kind is Kind.CONTROL:
             raise errors.Refused(f"{statement.verb} is not allowed inside a transaction; leave the block to end it")
         if statement.verb == "VACUUM":
-            raise errors.Refused(statements.NO_VACUUM)
+            raise errors.Refused(f"{statements.VACUUM_IN_TRANSACTION}: pass it to Database.execute", code=errors.ERROR)
         self._counters.check(statement)
         return statement
 

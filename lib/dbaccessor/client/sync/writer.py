@@ -10,7 +10,7 @@ import time
 
 from dbaccessor import errors
 from dbaccessor.client import retry
-from dbaccessor.client.core import sharing
+from dbaccessor.client.core import sharing, vacuum
 from dbaccessor.client.core.journal import Outcome
 from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
 from dbaccessor.client.sync.connection import SyncConnection
@@ -50,6 +50,10 @@ class Writer:
         """Commit one statement, if possible in one round trip."""
         # The caller has seen nothing yet, so a lost statement is simply rerun instead of replayed.
         replayable = ReplayableTransaction(self._route, replays=False, foreign_keys=self._foreign_keys)
+        if call.statement.verb == "VACUUM":
+            retries = self._retries(replayable)
+            await retries.run(lambda: vacuum.attempt(self._route, self._route.database, retries.deadline))
+            return Result(None, 0)
         if call.statement.counts_rows and (result := await self._commit_in_turn(replayable, call)):
             return result
         retries = self._retries(replayable)

@@ -1,22 +1,17 @@
-"""Handles VACUUM and the pragmas that describe the database file, which a replicated database does not have."""
+"""Handles the pragmas that describe the database file, which a replicated database does not have."""
 
 from __future__ import annotations
 
-import functools
-import logging
 from typing import Final
 
-from dbaccessor import errors
-from dbaccessor.dbapi import pragmas, rewriting
+from dbaccessor.dbapi import rewriting
 from dbaccessor.dbapi.rules import Rules
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import internal_tables, tokens
 
-log = logging.getLogger(__name__)
-
 _MAX_CHARACTERS: Final = 200
 _PRAGMAS_AS_QUERIES: Final = {
-    # A database never shrinks. A cache that evicts until it is small enough, as diskcache does, would stay empty.
+    # Only VACUUM shrinks it. A cache that evicts until it is small enough, as diskcache does, would stay empty.
     "PRAGMA PAGE_COUNT": (
         "SELECT page_count - freelist_count - (SELECT coalesce(sum(pageno), 0)"
         f" FROM ({internal_tables.NAMES}) CROSS JOIN dbstat('main', 1) USING (name))"
@@ -27,9 +22,9 @@ _PRAGMAS_AS_QUERIES: Final = {
 
 
 class FileStatements(rewriting.Answer):
-    """Skips VACUUM, and runs a query in place of each of the pragmas."""
+    """Runs a query in place of each of the pragmas."""
 
-    triggers = ("vacuum", "page_count", "freelist_count")
+    triggers = ("page_count", "freelist_count")
 
     def __init__(self, rules: Rules) -> None:
         self._trace = rules.trace
@@ -39,22 +34,8 @@ class FileStatements(rewriting.Answer):
         if len(sql) >= _MAX_CHARACTERS:
             return None
         words = " ".join(token.text.upper() for token in tokens.split(sql)).replace("MAIN . ", "")
-        if words in ("VACUUM", "VACUUM MAIN"):
-            self._trace.show(sql)
-            return self._skip_vacuum()
         if query := _PRAGMAS_AS_QUERIES.get(words):
             self._trace.show(sql)
             self._transactions.expect_write(False)
             return Result(None, 0, self._transactions.query(query))
         return None
-
-    def _skip_vacuum(self) -> Result:
-        if self._transactions.is_open:
-            raise errors.Refused("cannot VACUUM from within a transaction", code=errors.ERROR)
-        _warn_of_vacuum()
-        return Result(None, 0, pragmas.NO_ROWS)
-
-
-@functools.cache
-def _warn_of_vacuum() -> None:
-    log.warning("VACUUM has no effect on a cluster: free pages are reused, and restoring a backup removes them")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 
 from dbaccessor import errors
@@ -14,6 +15,8 @@ from dbaccessor.dbapi.transactions import Session
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.sql import statements
 from dbaccessor.sql.statements import Kind, Statement
+
+log = logging.getLogger(__name__)
 
 
 class Sqlite3Rules(Rules):
@@ -79,6 +82,15 @@ class Sqlite3Rules(Rules):
     def before_script(self) -> None:
         if self.autocommit == LEGACY_TRANSACTION_CONTROL:
             super().before_script()
+
+    def vacuum(self, statement: Statement) -> None:
+        try:
+            super().vacuum(statement)
+        except errors.Refused as error:
+            if error.code != errors.AUTH:
+                raise
+            # A program that vacuums when it starts could otherwise never be the first to be upgraded.
+            log.warning("VACUUM was skipped: %s", error)
 
     def abandon(self) -> None:
         self._must_begin |= self.autocommit is False and self.session.transaction.is_open

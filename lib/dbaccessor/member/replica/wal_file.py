@@ -132,7 +132,10 @@ class WalFile:
         """Write these pages as one transaction."""
         self.check_unchanged()
         if FIRST_PAGE in pages:
-            self.page_count = _read_page_count(pages[FIRST_PAGE])
+            page_count = _read_page_count(pages[FIRST_PAGE])
+            if page_count < self.page_count:  # Only a checkpoint returns the disk space after a VACUUM.
+                self._checkpoint_at_bytes = 0
+            self.page_count = page_count
         previous = self._index.read_header()
         if previous.frame_count == 0:
             salt = os.urandom(_SALT_BYTES)

@@ -62,6 +62,23 @@ def test_job_and_hactl_get_local_times_in_their_own_zones_and_whole_text(single)
     assert answer["rows"] == [[*row, "08:43:00"] for row in stored]
 
 
+def test_job_and_hactl_can_vacuum(single):
+    program = """
+        @job(cron="@yearly", schema="CREATE TABLE t (a)")
+        def tidy(run):
+            run.db.executescript("INSERT INTO t VALUES (zeroblob(99999)); DELETE FROM t")
+            run.db.execute("VACUUM")
+    """
+    single.install("tidy", "1", program)
+    single.ask("run-job", "tidy")
+    single.until("tidy", "last-success")
+    assert single.rows("job-tidy", "PRAGMA freelist_count") == [[0]]
+
+    for sql in ("INSERT INTO t VALUES (zeroblob(99999))", "DELETE FROM t", "VACUUM"):
+        assert single.hactl("sql", "--database", "job-tidy", "--write", "--yes", sql).returncode == 0
+    assert single.rows("job-tidy", "PRAGMA freelist_count") == [[0]]
+
+
 def test_changed_settings_restart_the_job_and_its_secret_is_never_shown(single):
     secret, pid = "not-a-real-token", single.pid(0)
     program = """

@@ -43,7 +43,7 @@ def rows(path: Path) -> list[tuple[object, ...]]:
 
 def test_copied_log_has_every_database_as_of_the_mark(tmp_path: Path):
     """One database grows, one shrinks and one is new. The first two start out in the snapshot."""
-    cluster = Processes(tmp_path, 1, guarded=False)  # A member refuses VACUUM, but older ones ran it for any client.
+    cluster = Processes(tmp_path, 1, guarded=False)
     cluster.directory(0).mkdir()
     begun = {name: seeded(tmp_path / name) for name in ("controller", "shrinks")}
     new_log.write(cluster.directory(0), cluster.ids[0], cluster.name(0), begun)

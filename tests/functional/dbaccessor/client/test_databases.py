@@ -324,9 +324,9 @@ def test_a_late_shrink_keeps_the_rowids_of_a_recreated_database(cluster: Cluster
             "CREATE TABLE t (x); INSERT INTO t VALUES (zeroblob(1e5)), (2); DELETE FROM t WHERE rowid = 1"
         )
 
-        is_done = await shrinking.shrink(accessor._running.databases.connector, "m")
+        assert await shrinking.shrink(accessor._running.databases.connector, "m")
 
-        assert is_done != looked_empty
+        assert (await accessor.database("m").scalar("PRAGMA freelist_count") == 0) == looked_empty
         assert await accessor.database("m").scalar("SELECT rowid FROM t") == 2
 
     on_one(cluster, play)

@@ -143,7 +143,7 @@ def test_a_blob_whose_length_overflows_is_not_bound(shop):
         "ATTACH 'controller' AS other",
         "ATTACH 'control' || 'ler' AS other",
         "ATTACH '' AS other",
-        "VACUUM",
+        "VACUUM INTO ''",
         "VACUUM INTO 'file:{folder}/copy?vfs=unix'",
         "PRAGMA max_page_count = 100000",
         "BEGIN; EXPLAIN /**/ PRAGMA main.'MAX_PAGE_COUNT'(100000)",
@@ -196,6 +196,19 @@ def test_the_size_limit_holds_until_the_grant_raises_it(shop, cluster):
     assert described.rows == ((None,),)
     publish(cluster, msgspec.structs.replace(shop.grant, max_mib=2))
     assert isinstance(shop.opened().execute(insert), wire.Result)
+
+
+def test_an_application_can_vacuum_and_keeps_its_limits(shop):
+    link = shop.opened()
+    insert = "INSERT INTO t VALUES (zeroblob(600000))"
+
+    for sql in ("CREATE TABLE t (x)", insert, "DELETE FROM t", "VACUUM"):
+        assert isinstance(link.execute(sql), wire.Result), sql
+
+    assert link.query("PRAGMA freelist_count").rows == ((0,),)
+    assert "authoriz" in link.execute("ATTACH '' AS other").message
+    assert isinstance(link.execute(insert), wire.Result)
+    assert link.execute(insert).code == errors.FULL
 
 
 @pytest.mark.long

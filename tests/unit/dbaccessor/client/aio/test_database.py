@@ -174,11 +174,9 @@ def test_refused_statement_raises_immediately():
     hold_database(play)
 
 
-def test_vacuum_is_refused_with_an_explanation():
-    """Every write runs in a transaction, where SQLite allows no VACUUM."""
-
+def test_vacuum_is_refused_in_a_transaction():
     async def play(node: FakeNode, database: Database) -> None:
-        with pytest.raises(errors.Refused, match="Free pages are used again"):
+        with pytest.raises(errors.Refused, match="Database.execute"):
             await database.run(lambda transaction: transaction.execute("VACUUM"))
 
     hold_database(play)
