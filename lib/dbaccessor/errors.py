@@ -111,6 +111,8 @@ LEADERSHIP_LOST: Final = IOERR | 41 << 8
 _LEADERSHIP_LOST_MESSAGES = frozenset({"nonempty statement tail", "barrier error"})
 
 
+# The triggers of `dbaccessor.client.aio.tombstones` store this text, so never reword it.
+DROPPED: Final = "this database was dropped"
 _TOO_LARGE = (
     "the transaction was rolled back because it is too large to replicate: the limit is 120 MiB of changed pages,"
     " plus 2 MiB for each ms of network-latency-ms above 60, up to 480 MiB, or 2 GiB for a single member; split it"
@@ -184,6 +186,8 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
         return Refused(f"{message}; {_NO_TEMPORARY_FOLDER}", code=code)
     if code in INCONSISTENT:  # The statement ended before any commit, and the connection is closed.
         return Refused(f"{message}; the transaction was rolled back: {INCONSISTENT[code]}", code=code)
+    if code & 0xFF == CONSTRAINT and text == DROPPED:
+        return NoDatabase(f"{text}: to use its name again, run `dbaccessor create-database`")
     if code & 0xFF == CONSTRAINT:
         return ConstraintFailed(message, code=code)
     if is_plain(code):

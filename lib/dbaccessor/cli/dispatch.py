@@ -13,6 +13,7 @@ from dbaccessor.backup.archive import BadArchive
 from dbaccessor.backup.recover.force_new_cluster import CannotRecover
 from dbaccessor.cli import (
     backups,
+    databases,
     history,
     imports,
     interrupts,
@@ -43,7 +44,7 @@ def run(options: argparse.Namespace) -> int:
             standard_output.flush()
             return status
     except BrokenPipeError as error:
-        if options.command not in ("status", "sql", "recover", "timeline") or not _has_lost_reader():
+        if options.command not in ("status", "sql", "recover", "timeline", "databases") or not _has_lost_reader():
             return _fail(error, _FAILED)
         # As in `status | head`. Without this, Python would complain when it flushes stdout at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
@@ -99,6 +100,12 @@ def _execute(options: argparse.Namespace) -> int:
             history.print_timeline(directory, options.database, options.statement, options.start, options.end)
         case "cancel-import":
             standard_output.print_line(imports.cancel(directory, options.database))
+        case "databases":
+            databases.show(directory, as_json=options.format == "json")
+        case "create-database":
+            standard_output.print_line(databases.create(directory, options.first))
+        case "drop-database":
+            standard_output.print_line(databases.drop(directory, options.first, is_confirmed=options.yes))
         case "restore":
             standard_output.print_lines(restores.restore(directory, options.file, _target(options)))
         case _:

@@ -112,6 +112,7 @@ def make_parser() -> argparse.ArgumentParser:
     import_command = add("import", text, "the SQLite file")
     text = "Give up an unfinished import into a running cluster. This deletes what it has loaded, and frees the name."
     cancel_import = add("cancel-import", text)
+    databases = _add_database_commands(add)
     _add_member_commands(add)
     text = "replace the database's content while the cluster runs; the old content is saved in replaced/"
     import_command.add_argument("--replace", action="store_true", help=text)
@@ -124,7 +125,7 @@ def make_parser() -> argparse.ArgumentParser:
     _add_client_options(shell, export)
     text = "the output format; default: text"
     shell.add_argument("--format", choices=("text", "json", "csv"), default="text", help=text)
-    for command in (status, recover):
+    for command in (status, recover, databases):
         command.add_argument(
             "--format", choices=("text", "json"), default="text", help="the output format; default: text"
         )
@@ -182,6 +183,23 @@ def _add_recover(add: Callable[[str, str], argparse.ArgumentParser]) -> argparse
     text = "recover even if another member has a leader or newer data"
     recover.add_argument("--force", action="store_true", help=text)
     return recover
+
+
+def _add_database_commands(add: Callable[[str, str], argparse.ArgumentParser]) -> argparse.ArgumentParser:
+    """Add the commands that list, create and drop databases, and return the first."""
+    databases = add(
+        "databases", "List the databases and their sizes. The list includes unfinished imports, which also use memory."
+    )
+    create = add("create-database", "Create an empty database. If it already exists, nothing changes.")
+    drop = add(
+        "drop-database",
+        "Delete a database, and free its memory on every member. Programs that use it get errors, and cannot create it"
+        " again until you run create-database or import.",
+    )
+    drop.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    for command in (create, drop):
+        command.add_argument("first", type=spelling.clean, metavar="NAME", help="the database's name")
+    return databases
 
 
 def _add_member_commands(add: Callable[[str, str], argparse.ArgumentParser]) -> None:

@@ -128,11 +128,14 @@ async def _create_databases(member: Member, settings: Settings, names: list[str]
         while names:
             try:
                 await creation.attempt(connector, databases, names[0], settings.count_members(), math.inf)
-                names = names[1:]
-                member.creates = tuple(names)
+            except errors.NoDatabase as error:  # It was dropped, which must not keep the member from being ready.
+                log.warning("%s; otherwise, remove it from --database", error)
             except errors.DbAccessorError as error:
                 member.also_waits_for = f"the database {names[0]} has not been created yet: {error}"
                 await asyncio.sleep(_PAUSE_SECONDS)
+                continue
+            names = names[1:]
+            member.creates = tuple(names)
     member.also_waits_for = ""
 
 

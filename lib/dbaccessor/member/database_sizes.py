@@ -42,7 +42,7 @@ _MIN_LISTED_FREE_BYTES: Final = 1 << 20
 
 _LIST_DATABASES: Final = "SELECT namespace FROM namespace_list"
 # Free pages do not count towards the limit, because SQLite reuses them before the database grows.
-_SELECT_SIZE: Final = (
+SELECT_SIZE: Final = (
     "SELECT (page_count - freelist_count) * page_size, freelist_count * page_size"
     " FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
 )
@@ -74,7 +74,7 @@ class DatabaseSizes:
 
     async def measure(self, name: str, *, deadline_seconds: float = _QUERY_SECONDS) -> DatabaseSize:
         """Ask the leader for the current size of an existing database. Raises DbAccessorError."""
-        size_bytes, free_bytes = (await self._query(name, _SELECT_SIZE, deadline_seconds)).one()
+        size_bytes, free_bytes = (await self._query(name, SELECT_SIZE, deadline_seconds)).one()
         return DatabaseSize(name, size_bytes, self._limits().get(name, size_limits.MAX_DATABASE_BYTES), free_bytes)
 
     async def run(self) -> None:

@@ -14,6 +14,7 @@ from dbaccessor import errors
 from dbaccessor.sql.tokens import Token
 
 FENCE: Final = "schema_incarnation"
+CREATE_FENCE: Final = f"CREATE TABLE IF NOT EXISTS {FENCE} (incarnation TEXT NOT NULL PRIMARY KEY)"
 MARKS: Final = "schema_commit_mark"
 WATCH_LOG: Final = "schema_change"
 # Every database gets these tables at its first write. The watch log is created by the first watch, if its name is free.

@@ -21,7 +21,7 @@ from typing import Any, Final, Literal
 
 from dbaccessor import errors
 from dbaccessor.client import last_write, retry
-from dbaccessor.client.aio import pool
+from dbaccessor.client.aio import pool, tombstones
 from dbaccessor.client.aio.backlog import Backlog, Write
 from dbaccessor.client.aio.batch_writer import Batch, GroupCommit
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
@@ -110,16 +110,13 @@ class Database:
         sql = "SELECT count(*) FROM namespace_list WHERE namespace = ?"
         try:
             async with Database(connector, CONTROLLER, self._leader_check) as controller:
-                is_listed = await controller.scalar(sql, (self.name,), deadline_seconds=retry.left(deadline))
+                if not await controller.scalar(sql, (self.name,), deadline_seconds=retry.left(deadline)):
+                    explain = functools.partial(tombstones.explain_absence, name=self.name)
+                    raise await controller.run(explain, read_only=True, deadline_seconds=retry.left(deadline))
         except errors.Refused as error:
             if "no such table" not in str(error):
                 raise
             raise errors.NotReady(f"the cluster is still starting: {error}") from error
-        if not is_listed:
-            raise errors.NoDatabase(
-                f"there is no database {self.name!r}: check the name. Only a member can create a database, so call"
-                " create_database there, or add it to --database on one `dbaccessor serve` and restart that member"
-            )
 
     def measure(self, namespace: Namespace) -> Database:
         """Export this database's metrics through the counters in `namespace`. Return the database."""

@@ -20,7 +20,7 @@ from weakref import WeakValueDictionary
 
 from dbaccessor import errors
 from dbaccessor.client import retry
-from dbaccessor.client.aio import reservations, schema, shrinking
+from dbaccessor.client.aio import reservations, schema, shrinking, tombstones
 from dbaccessor.client.aio.database import CONTROLLER as CONTROLLER
 from dbaccessor.client.aio.database import Connector, Database, Transaction, allow_unlisted
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
@@ -29,12 +29,12 @@ from dbaccessor.client.aio.schema import Patch
 from dbaccessor.client.aio.shared_query import SharedQuery
 from dbaccessor.client.instruments import Namespace
 from dbaccessor.sql import internal_tables, statements
+from dbaccessor.sql.internal_tables import CREATE_FENCE as CREATE_FENCE
 from dbaccessor.sql.internal_tables import FENCE as FENCE
 
 log = logging.getLogger(__name__)
 
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
-CREATE_FENCE: Final = f"CREATE TABLE IF NOT EXISTS {FENCE} (incarnation TEXT NOT NULL PRIMARY KEY)"
 
 # Maps each given database that exists to its `complete` column (see `Databases._hash_patches`), or to "" if it needs a
 # newer program. The result is a single JSON row, because Dqlite would split many rows over several responses.
@@ -118,13 +118,15 @@ class Databases:
         patches: Sequence[Patch] = (),
         *,
         provided: Callable[[Transaction], Awaitable[None]] | None = None,
+        even_if_dropped: bool = False,
         deadline_seconds: float = 30,
     ) -> tuple[Patch, ...]:
         """Create the database if necessary, and apply the missing patches. Idempotent; call this at every start.
 
         Return the patches that are deferred until all controllers report a newer version. Call again later to apply
         them. `provided` is called in the transaction that inserts the row into the controller database, and if it
-        raises, no database is created. Raises ValueError unless the patches are numbered consecutively from 1.
+        raises, no database is created. Raises ValueError unless the patches are numbered consecutively from 1, and
+        NoDatabase after `drop`.
         """
         check_name(name)
         schema.check_numbers(patches)
@@ -134,6 +136,8 @@ class Databases:
         async def insert(tx: Transaction) -> tuple[str, int] | None:
             if await reservations.is_reserved(tx, name):
                 return None
+            if not even_if_dropped and name in await tombstones.names(tx):
+                raise await tombstones.explain_absence(tx, name)
             if provided is not None:
                 await provided(tx)
             await tx.execute(
@@ -255,6 +259,30 @@ class Databases:
             self.forget(name)
             await self._free_pages(name, deadline)
 
+    async def drop(self, name: str, *, deadline_seconds: float = 30) -> None:
+        """Delete a database so that programs can neither write to it nor create it again (`tombstones`). Idempotent."""
+        check_name(name)
+        deadline = asyncio.get_running_loop().time() + deadline_seconds
+        controller = self.unlisted(CONTROLLER)
+
+        async def is_still_dropped(tx: Transaction) -> bool:
+            return name in await tombstones.names(tx) and not await reservations.is_reserved(tx, name)
+
+        async def seal(tx: Transaction) -> None:
+            if await read_incarnation(tx) == stored_id and not await tombstones.is_sealed(tx):
+                await tombstones.seal(tx)
+
+        async with self._lock_database(name, deadline):
+            if incarnation := await self._listed_incarnation(name, deadline):
+                await self._mark_content(name, incarnation, deadline)
+                await _run_idempotent(controller, lambda tx: tombstones.add(tx, name, incarnation), deadline)
+            stored_id = await self._stored_incarnation(name, deadline)
+            # If the name is in use again, the content may be that of its new database.
+            if await controller.run(is_still_dropped, read_only=True, deadline_seconds=retry.left(deadline)):
+                await _run_idempotent(self.unlisted(name), seal, deadline, foreign_keys=False)
+                await self._free_pages(name, deadline)
+            self.forget(name)
+
     async def cancel_import(self, name: str, incarnation: str | None = None, *, deadline_seconds: float = 30) -> bool:
         """Stop an unfinished import, delete its content and free the name. Return False if there is no such import.
 
@@ -364,8 +392,8 @@ class Databases:
     async def require(self, name: str, deadline: float) -> None:
         """Raise NoDatabase unless the database exists."""
         if name != CONTROLLER and await self._look_up(name, deadline) is None:
-            raise errors.NoDatabase(
-                f"there is no database {name!r}: create it first, or wait if the cluster is still starting"
+            raise await self.unlisted(CONTROLLER).run(
+                lambda tx: tombstones.explain_absence(tx, name), read_only=True, deadline_seconds=retry.left(deadline)
             )
 
     async def _look_up(self, name: str, deadline: float) -> str | None:

@@ -23,6 +23,13 @@ async def holder(tx: Transaction, name: str) -> str | None:
     return str(rows[0][0]) if rows else None
 
 
+async def names(tx: Transaction) -> list[str]:
+    """Return the names that have a reservation."""
+    if await schema.definition(tx, TABLE) is None:
+        return []
+    return [str(name) for (name,) in await tx.query(f"SELECT namespace FROM {TABLE}")]
+
+
 async def is_reserved(tx: Transaction, name: str) -> bool:
     """Return whether the name is reserved, and no database has it."""
     is_listed = "SELECT count(*) FROM namespace_list WHERE namespace = ?"

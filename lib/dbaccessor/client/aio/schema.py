@@ -203,8 +203,8 @@ async def _run_statement(tx: Transaction, statement: str) -> None:
         )
 
 
-async def empty(tx: Transaction) -> None:
-    """Drop everything in the database. Run the transaction with `foreign_keys=False`."""
+async def empty(tx: Transaction, *, kept_table: str | None = None) -> None:
+    """Drop everything except `kept_table`. Run the transaction with `foreign_keys=False`."""
     # Do not overwrite the freed pages, or the transaction would be as large as the database. A leader of an earlier
     # version does that by default, and a caller may have asked for it on this connection.
     await tx.query("PRAGMA secure_delete = OFF")
@@ -217,7 +217,8 @@ async def empty(tx: Transaction) -> None:
             (kind.lower(),),
         )
         for (name,) in objects.rows:
-            await tx.execute(f"DROP {kind} {quoted(str(name))}")
+            if (kind, name) != ("TABLE", kept_table):
+                await tx.execute(f"DROP {kind} {quoted(str(name))}")
     for (name,) in (await tx.query("SELECT name FROM sqlite_schema WHERE name GLOB 'sqlite_stat[1-4]'")).rows:
         await tx.execute(f"DROP TABLE {name}")
     if await definition(tx, "sqlite_sequence"):  # It cannot be dropped, and may have rows that belong to no table.

@@ -13,6 +13,7 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.client import retry
+from dbaccessor.client.aio import tombstones
 from dbaccessor.client.aio.transaction import Transaction
 from dbaccessor.client.connectors import Connector
 from dbaccessor.client.core import vacuum
@@ -24,8 +25,8 @@ POSTPONED: Final = "namespace_to_shrink"
 _MAX_SECONDS: Final = 5.0
 # The name may have been reused, and then the database must not be locked and rewritten.
 _IS_NEEDED: Final = (
-    "SELECT freelist_count > 0 AND NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*')"
-    " FROM pragma_freelist_count"
+    "SELECT freelist_count > 0 AND (NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*')"
+    f" OR {tombstones.IS_SEALED}) FROM pragma_freelist_count"
 )
 
 

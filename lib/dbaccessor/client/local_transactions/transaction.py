@@ -369,6 +369,8 @@ class ReplicaTransaction(ReplayableTransaction[SyncConnection]):
             await marking.commit_with(
                 connection, f"{sql}; {mark_sql}", deadline_seconds + self._unsent_seconds(), values
             )
+        except errors.NoDatabase:
+            raise
         except errors.Refused as error:
             raise self._handle_rejection(connection, error) from error
 

@@ -37,11 +37,6 @@ _ASK_SECONDS = 0.5
 _CREATION_PAUSE_SECONDS = 0.1
 _CLOSED = "this process has closed its connections to the cluster"
 
-_HOW_TO_CREATE = (
-    "check the name. Only a member can create a database, so add it to --database on one `dbaccessor serve` and restart"
-    " that member, or pass a member's `address` to connect()"
-)
-
 
 class Client:
     """The connections, queues and background threads that one process has for one cluster.
@@ -105,10 +100,7 @@ class Client:
                     problem = f"the member has not created database {database!r} yet"
                     raise errors.NotReady(f"{problem}: run `dbaccessor ready` to see why") from error
                 await asyncio.sleep(_CREATION_PAUSE_SECONDS)
-            try:
-                await self.databases.require(database, deadline)
-            except errors.NoDatabase:
-                raise errors.NoDatabase(f"there is no database {database!r}: {_HOW_TO_CREATE}") from None
+            await self.databases.require(database, deadline)
 
     def submit[T](self, work: Callable[[], Awaitable[T]]) -> Future[T]:
         """Run `work` on the client's event loop. It must have a deadline."""

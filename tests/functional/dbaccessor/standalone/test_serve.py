@@ -286,7 +286,7 @@ def test_a_client_waits_for_the_database_that_serve_creates(serve, tmp_path):
     until((tmp_path / "a" / conf.FILE_NAME).exists)
 
     assert dbaccessor.connect(tmp_path / "a", wait_seconds=60).execute("SELECT 1").scalar() == 1
-    with pytest.raises(dbapi.Error, match=with_facts("no database 'typo'", "--database")):
+    with pytest.raises(dbapi.Error, match=with_facts("no database 'typo'", "create-database")):
         dbaccessor.connect(tmp_path / "a", database="typo").execute("SELECT 1")
 
 
