@@ -48,7 +48,7 @@ def test_an_application_waits_while_a_full_restore_has_removed_its_database(depl
     add_note(deployment, "notes", "saved")
     newer = deployment.action(unit, "create-backup")["file"]
 
-    deployment.action(unit, "restore-backup", file=older, apply=unit)
+    deployment.action(unit, "restore-backup", file=older, partial=True, apply=unit)
 
     until("the status names the database", lambda: "app-notes is missing" in deployment.message(unit))
     until("the application waits", lambda: not juju.status().apps["notes"].is_active)

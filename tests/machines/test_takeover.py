@@ -162,7 +162,7 @@ def test_a_restore_deletes_no_container(cluster, settings, cluster_uuid):
     for n in ALL:
         cluster.terminate(n)
 
-    restored = hactl.ask(here, "restore", backup, "--put-aside", "--force")
+    restored = hactl.ask(here, "restore", backup, "--put-aside", "--force", "--partial")
 
     for n in ALL:
         cluster.start(n)

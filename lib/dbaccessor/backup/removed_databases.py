@@ -46,6 +46,18 @@ def compare(manifest: Manifest, present: Collection[str] | None, *, may_be_stale
     return Removal(names, warning)
 
 
+def require_confirmation(manifest: Manifest, removal: Removal, *, has_other_losses: bool = False) -> None:
+    """Raise Refused if the restore would lose a database: one of the cluster's, or one that the backup has left out.
+
+    Call this unless the user has passed --partial. A program would otherwise recreate the database as an empty one.
+    """
+    if removal.names or manifest.left_out or has_other_losses:
+        raise errors.Refused(
+            f"nothing was changed, because the file lacks some databases ({removal.warning}). Check that it is the"
+            " right file, then add --partial to accept this"
+        )
+
+
 def left_out(manifest: Manifest) -> str | None:
     """Return a sentence that lists the databases excluded from a partial backup, or None for a full backup."""
     if not manifest.left_out:

@@ -18,7 +18,7 @@ from typing import IO
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, live_data, log_content, new_file
+from dbaccessor.backup import archive, compaction, live_data, log_content, new_file
 from dbaccessor.backup.archive import BadArchive, Entry, Manifest
 from dbaccessor.backup.log_content import Content
 from dbaccessor.backup.progress import Progress
@@ -63,6 +63,7 @@ async def stream(
             path.touch()
             progress.set(f"erasing deleted data from the copy of {name}")
             with _refusing_damage(name):
+                await asyncio.to_thread(compaction.compact_if_sparse, name, path)
                 await asyncio.to_thread(live_data.erase_deleted, name, path)
             size = path.stat().st_size
             digest = hashlib.sha256()

@@ -23,7 +23,6 @@ from dbaccessor.standalone import member_names, settings
 from dbaccessor.standalone.program import supervisor
 from dbaccessor.state import reading
 from dbaccessor.state.store import Store
-from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text import spelling, standard_output
 
 
@@ -85,12 +84,7 @@ def _refuse_removal(directory: Path, backup: Path, target: Target, member: str |
         skims=True,
         inquiry=inquiry,
     )
-    names = restoring.removal(manifest, destination, None).names
-    if removed := manifest.left_out if names is None else names:
-        raise errors.Refused(
-            f"nothing was changed, because the file lacks these databases, which would be removed:"
-            f" {plain(', '.join(removed), None)}. Check that it is the right file, then add --partial to remove them"
-        )
+    removed_databases.require_confirmation(manifest, restoring.removal(manifest, destination, None))
 
 
 def replace_with_file(directory: Path, file: Path, database: str, cluster: str | None, target: Target) -> list[str]:

@@ -47,7 +47,9 @@ def back_up(cluster):
 def restore(cluster):
     """Restore on member 0, and wait until another member leads."""
     cluster.kill(*MEMBERS)
-    restored = hactl("--state-dir", cluster.state_dir(0), "restore", cluster.root / "night.tar", "--put-aside")
+    restored = hactl(
+        "--state-dir", cluster.state_dir(0), "restore", cluster.root / "night.tar", "--put-aside", "--partial"
+    )
     assert restored.returncode == 0, restored.stderr
     cluster.start(*MEMBERS)
     cluster.settled(len(MEMBERS))

@@ -105,8 +105,10 @@ def test_crashing_package_is_rolled_back_and_backup_restores_packages(cluster: C
 
     hactl.ask(state, "remove-workers", "census")
     cluster.terminate(0)
-    assert hactl.ask(state, "restore", backup, "--put-aside", "--dry-run")["workers"] == ["census 1"]
-    assert "every controller will run: census 1" in hactl.run(state, "restore", backup, "--put-aside").stderr
+    assert hactl.ask(state, "restore", backup, "--put-aside", "--partial", "--dry-run")["workers"] == ["census 1"]
+    assert (
+        "every controller will run: census 1" in hactl.run(state, "restore", backup, "--put-aside", "--partial").stderr
+    )
     cluster.start(0)
     cluster.wait(lambda: loaded(cluster, 0) and hactl.run(state, "engine").stdout.count("census") > 1, "it is back")
     cluster.wait(lambda: "up to date" in hactl.run(state, "workers").stdout, "its restart has ended")

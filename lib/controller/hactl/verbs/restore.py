@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
@@ -13,12 +14,14 @@ import typer
 
 from controller.domain import paused_copy
 from controller.domain.history import events
+from controller.domain.restored_access import MODEL_PREFIX
 from controller.hactl import output, replaced_logins, unit_service
 from controller.hactl.output import Format, FormatOption
 from controller.hactl.replaced_logins import Outcome
 from controller.unit import unix_http
 from controller.unit.failure import Failure
-from dbaccessor.backup import amendments, archive, checking, database_list, pipes
+from dbaccessor import errors
+from dbaccessor.backup import amendments, archive, checking, database_list, pipes, removed_databases
 from dbaccessor.backup.archive import BadArchive, Manifest
 from dbaccessor.backup.removed_databases import Removal
 from dbaccessor.cli import interrupts
@@ -77,7 +80,7 @@ def restore(
     ] = False,
     force: ForceOption = False,
     partial: Annotated[
-        bool, typer.Option(help="Restore a backup of only some databases, and remove or empty all the others.")
+        bool, typer.Option(help="Remove or empty the databases that the backup does not contain.")
     ] = False,
     dry_run: Annotated[
         bool,
@@ -121,17 +124,14 @@ def restore(
                 output.warn(f"the backup contains workers, which every controller will run{when}: {', '.join(workers)}")
             present = replaced_logins.list_databases(state_dir)
             effects = _effects_of_missing_databases(database, manifest)
-            if (manifest.left_out or effects) and not partial:
-                removal = restoring.removal(manifest, target, present).with_effects(effects)
-                raise Failure(
-                    f"{source} is a partial backup, so nothing was changed: {removal.warning}. Restore a full backup,"
-                    " or add --partial to accept this"
-                )
+            removal = restoring.removal(manifest, target, present).with_effects(effects)
+            if not partial:
+                losses = _without_own_model(removal) if new_cluster else removal
+                removed_databases.require_confirmation(manifest, losses, has_other_losses=bool(effects))
             from_leader = None if present is None else replaced_logins.ask_leader(state_dir)
             if dry_run:
                 if not new_cluster and _has_models(database):
                     output.warn(UNKNOWN_INSTANCES)
-                removal = restoring.removal(manifest, target, present).with_effects(effects)
                 unpacked = {} if database is None else {"controller": database}
                 logins = replaced_logins.for_backup(unpacked, manifest, target.store, from_leader)
                 _print_plan(source, manifest, target, workers, removal, logins, format)
@@ -160,7 +160,7 @@ def restore(
             )
             text = f"restore {source.name}, made {manifest.made} by {manifest.version}"
             events.spool(state_dir, events.new(events.Kind.RESTORE, text, unix_http.actor()))
-    except (force_new_cluster.CannotRecover, BadArchive) as error:
+    except (force_new_cluster.CannotRecover, BadArchive, errors.Refused) as error:
         raise Failure(str(error)) from error
     except OSError as error:
         raise Failure(f"nothing was changed: {error}") from error
@@ -211,6 +211,13 @@ def _list_packages(database: Path | None) -> list[str]:
     from controller.scheduler.store import packages_in
 
     return [] if database is None else [*store.wheels_in(database), *packages_in(database)]
+
+
+def _without_own_model(removal: Removal) -> Removal:
+    """Ignore the model that every new deployment has, since another cluster's backup brings its own in its place."""
+    names = removal.names or ()
+    is_own_model = len(names) == 1 and names[0].startswith(MODEL_PREFIX)
+    return dataclasses.replace(removal, names=()) if is_own_model else removal
 
 
 def _effects_of_missing_databases(database: Path | None, manifest: Manifest) -> list[str]:

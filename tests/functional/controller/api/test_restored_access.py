@@ -57,7 +57,7 @@ class Controller:
         assert made.returncode == 0, made.stderr
 
     def run_restore(self, name, *options):
-        words = ("restore", self.cluster.root / name, "--put-aside", "--format", "json", *options)
+        words = ("restore", self.cluster.root / name, "--put-aside", "--partial", "--format", "json", *options)
         return json_output(hactl("--state-dir", self.cluster.state_dir(0), *words))
 
     def restore(self, name, *, is_data_lost=False):

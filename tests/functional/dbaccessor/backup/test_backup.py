@@ -266,7 +266,9 @@ def test_listed_but_uncreated_database_is_backed_up_empty(cluster, tmp_path: Pat
 
     assert patches_of_ghost(file) == [None]
     cluster.kill(0)
-    done = json_output(hactl("restore", file, "--into", cluster.state_dir(0), "--put-aside", "--format", "json"))
+    done = json_output(
+        hactl("restore", file, "--partial", "--into", cluster.state_dir(0), "--put-aside", "--format", "json")
+    )
     assert (done["rows"]["ghost"], done["rows"]["t"]) == (0, 1)
     cluster.start(0)
     cluster.wait(lambda: cluster.serving(0), "it serves")

@@ -1,10 +1,12 @@
 """A backup has every database that exists, listed or not, and no deleted one."""
 
+from contextlib import closing
+
 import pytest
 
 from clusters.embedded import FIRST, insert, on_one
 from dbaccessor import errors
-from dbaccessor.backup import checking
+from dbaccessor.backup import archive, checking
 from dbaccessor.cli import entry_point, restores
 
 
@@ -54,3 +56,23 @@ def test_restored_unlisted_database_keeps_its_tables_when_it_is_created(cluster,
     restores.restore(*arguments, restores.Target(None, put_aside=True, force=False, partial=True))
 
     on_one(cluster, read)
+
+
+@pytest.mark.parametrize("kept", ["rowid > 3800", "rowid % 20 = 0"], ids=["free pages", "gaps in all pages"])
+def test_a_backup_is_about_as_large_as_its_live_data(cluster, tmp_path, kept):
+    rows = []
+
+    async def play(accessor):
+        await accessor.create_database("log")
+        database = accessor.database("log")
+        await database.execute(f"CREATE TABLE line AS SELECT randomblob(890) AS a FROM json_each('{[0] * 4000}')")
+        await database.execute(f"DELETE FROM line WHERE NOT {kept}")
+        rows.extend(await database.read("SELECT rowid, hex(a) FROM line"))
+        await accessor.backup(tmp_path / "all.tar")
+
+    on_one(cluster, play)
+
+    file = checking.unpack(tmp_path / "all.tar", tmp_path).databases["log"]
+    assert file.stat().st_size < 2 * len(rows) * 900
+    with closing(archive.open_database(file)) as saved:
+        assert saved.execute("SELECT rowid, hex(a) FROM line").fetchall() == list(map(tuple, rows))

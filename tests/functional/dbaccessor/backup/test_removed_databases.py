@@ -60,6 +60,8 @@ def test_backup_and_restore_count_an_unlisted_database_unless_it_is_empty(tmp_pa
         later = json_output(hactl("--state-dir", here, "backup", tmp_path / "later.tar", "--format", "json"))
         assert {"side", "gone"} & {entry["name"] for entry in later["databases"]} == {"side"}
         restore = ("--state-dir", here, "restore", backup, "--put-aside", "--format", "json")
+        assert has_facts(hactl(*restore, "--dry-run").stderr, "side", "--partial")
+        restore += ("--partial",)
 
         assert json_output(hactl(*restore, "--dry-run"))["removed"] == ["side"]
         cluster.terminate(0)
@@ -76,7 +78,7 @@ def test_a_member_that_may_be_behind_names_the_databases_that_stay(tmp_path):
         cluster.terminate(0)
 
         planned = json_output(
-            hactl("--state-dir", here, "restore", backup, "--put-aside", "--dry-run", "--format", "json")
+            hactl("--state-dir", here, "restore", backup, "--put-aside", "--partial", "--dry-run", "--format", "json")
         )
 
     assert "all databases are removed except controller" in planned["removal-warning"]

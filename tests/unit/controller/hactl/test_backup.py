@@ -184,9 +184,11 @@ def test_dry_run_names_the_leaders_databases_that_the_backup_lacks(short: Path, 
     words = ["restore", str(file), "--into", str(short), "--dry-run"]
 
     with unix_http.serving(short / unix_http.CONTROL, {("GET", "/databases"): lambda _: (200, "text/json", listed)}):
-        text = CliRunner().invoke(app, words).stdout
-        document = json.loads(CliRunner().invoke(app, [*words, "--format", "json"]).stdout)
+        refused = CliRunner().invoke(app, words)
+        text = CliRunner().invoke(app, [*words, "--partial"]).stdout
+        document = json.loads(CliRunner().invoke(app, [*words, "--partial", "--format", "json"]).stdout)
 
+    assert refused.exit_code == 1 and has_facts(refused.output, "app-blog", "--partial")
     assert "are removed because the file does not contain them: app-blog\n" in text
     assert document["removed"] == ["app-blog"]
 
@@ -207,7 +209,7 @@ def test_a_partial_backup_is_not_restored_without_a_confirmation(tmp_path: Path,
     done = CliRunner().invoke(app, ["restore", str(file), "--into", str(tmp_path / "state"), *dry_run])
 
     assert done.exit_code == 1
-    assert has_facts(done.output, "partial backup", "model-1", "--partial")
+    assert has_facts(done.output, "excluded", "model-1", "--partial")
     assert not (tmp_path / "state").exists()
 
 
