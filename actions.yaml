@@ -163,8 +163,8 @@ restore-backup:
       type: boolean
       default: false
       description: |
-        Restore a backup of only some databases. The applications of all others then wait, their jobs are paused, and
-        their models forget their machines.
+        Restore the backup even if it lacks some databases, because it is partial or older than they are. Their
+        applications then wait, their jobs are paused, and their models forget their machines.
   required: [file]
   additionalProperties: false
 list-databases:
