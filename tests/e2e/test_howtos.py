@@ -268,7 +268,9 @@ def test_install_configure_and_repeat_a_job_and_copy_its_rows_back(client: Clien
     list_slots = f"{sql} 'SELECT unixepoch(slot) FROM census'"
     assert "1746329400" in terminal.type_on(UNIT, list_slots)
 
-    timeline, save, extract, insert = (block("undo-a-delete", "With the charm", number) for number in range(4))
+    timeline, save, extract, insert = (
+        " && ".join(commands("undo-a-delete", "With the charm", number)) for number in range(4)
+    )
     until(lambda: re.search(r" [1-9]\d*\s*$", terminal.type(timeline)), 60, "the history has the rows")
     terminal.type_on(UNIT, f"{sql} --write --yes 'DELETE FROM census'")
     *_, at = re.findall(r"(\S+) +[1-9]\d*$", terminal.type(timeline), re.MULTILINE)

@@ -115,6 +115,7 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "controller.plugins.rollout",
         "controller.plugins.wheels",
         "dbaccessor",  # Only for its version.
+        "dbaccessor.backup.work_folder",
         "dbaccessor.conf",
         "dbaccessor.epoch",
         "dbaccessor.errors",
@@ -138,6 +139,7 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "dbaccessor.state.reading",
         "dbaccessor.state.store",  # Only a unit that takes over old storage loads it.
         "dbaccessor.support.text.reader",
+        "dbaccessor.support.text.times",
         "dbaccessor.support.text.yaml_text",
         "controller.api.external_ca",
         "dbaccessor.network.tls.grants",
