@@ -29,7 +29,7 @@ def timeline(
     \b
     Examples:
       hactl timeline --namespace app-shop "SELECT count(*) FROM orders"
-      hactl timeline --namespace app-shop "SELECT count(*) FROM orders" --from 2027-01-08T14:00Z
+      hactl timeline --from 2027-01-08T14:00Z "SELECT count(*) FROM model"
     """
     from dbaccessor.cli import history  # The other subcommands start faster without it.
 
