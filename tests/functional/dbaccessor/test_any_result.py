@@ -27,6 +27,7 @@ from types import ModuleType
 from unittest import mock
 
 import pytest
+import sqlalchemy
 
 import dbaccessor
 from clusters import commit_paths, interfaces
@@ -102,6 +103,11 @@ async def connected(members: Served) -> AsyncIterator[Interfaces]:
                 by_name[f"{name} on the {place}"] = interfaces.DbApi(connection)
             database = await stack.enter_async_context(await dbaccessor.connect_async(**arguments))
             by_name[f"asyncio on the {place}"] = interfaces.Asyncio(database, uses_tasks=place == "leader")
+            url = sqlalchemy.URL.create("dbaccessor", query={**arguments, "wait_seconds": str(interfaces.WAIT_SECONDS)})
+            engine = sqlalchemy.create_engine(url)
+            stack.callback(engine.dispose)
+            connection = by_name[f"connect on the {place}"].connection
+            by_name[f"SQLAlchemy on the {place}"] = interfaces.Orm(connection, stack.enter_context(engine.connect()))
         yield by_name
 
 
@@ -115,10 +121,12 @@ class Comparison:
         self._counts = counts
 
     async def play(self, case: random_cases.Case, *, is_watched: bool) -> None:
-        names = self._random.sample(list(self._by_name), len(self._by_name))
+        is_flush = any(call.method == "flush" for call in case.writes)
+        names = [name for name in self._by_name if name.startswith("SQLAlchemy") == is_flush]
+        self._random.shuffle(names)
         for name in names:
             ending = self._random.choice(ENDINGS)
-            if any(call.method == "executescript" for call in case.writes):  # It would commit an open transaction.
+            if is_flush or any(call.method == "executescript" for call in case.writes):  # Both end with a commit.
                 ending = "autocommit"
             elif not case.is_repeatable:
                 ending = ending.replace("rollback", "commit") if name == names[-1] else "rollback"
@@ -197,7 +205,7 @@ def require_coverage(counts: Counts, commits: collections.Counter[str]) -> None:
 
 @pytest.mark.slow
 def test_seeded_cases_give_the_result_of_a_file_or_an_error(tmp_path: Path):
-    play(3, tmp_path, 66)
+    play(3, tmp_path, 75)
 
 
 @pytest.mark.long

@@ -1,12 +1,16 @@
-"""Gives the DB-API and the asyncio API the same methods, so that a test can make any generated call through either."""
+"""Gives the DB-API, the asyncio API and SQLAlchemy the same methods, so that a test can make generated calls."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import sqlite3
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
+
+import sqlalchemy
+from sqlalchemy import orm
 
 from dbaccessor import dbapi, errors
 from dbaccessor.client.aio.database import Database
@@ -58,12 +62,24 @@ class DbApi:
             self.connection.rollback()
 
     async def run(self, call: Call) -> Outcome:
+        if call.method == "flush":
+            return self._flush(call)
         with self._rejections():
             cursor = getattr(self.connection, "execute" if call.method == "query" else call.method)(*call.arguments)
             rows = _tuples(cursor.fetchall())
         columns = tuple(column[0] for column in cursor.description or ())
         rowcount = cursor.rowcount if cursor.rowcount >= 0 else None
         return Outcome(columns, rows, rowcount, cursor.lastrowid if call.method == "execute" else None)
+
+    def _flush(self, call: Call) -> Outcome:
+        """Do what SQLAlchemy does with a file, and return the ids. RETURNING changes when SQLite checks a key."""
+        with self._rejections(), self.connection:
+            self.connection.execute("BEGIN")
+            ids = []
+            for sql, row in call.statements:
+                cursor = self.connection.execute(f"{sql} RETURNING id" if row[0] is None else sql, row)
+                ids += cursor.fetchall() or [row[:1]]
+        return Outcome(rows=tuple(ids))
 
     @contextlib.contextmanager
     def _rejections(self) -> Iterator[None]:
@@ -73,6 +89,44 @@ class DbApi:
             raise
         except self._module.Error as error:
             raise RejectedError(error, is_constraint=isinstance(error, self._module.IntegrityError)) from error
+
+
+class Orm(DbApi):
+    """Runs each flush in a session on a SQLAlchemy connection, and all other calls on a DB-API connection."""
+
+    def __init__(self, connection: Any, bind: sqlalchemy.Connection) -> None:
+        super().__init__(connection)
+        self._bind = bind
+
+    async def set_foreign_keys(self, is_wanted: bool) -> bool:
+        self._bind.exec_driver_sql(f"PRAGMA foreign_keys = {is_wanted}")
+        self._bind.commit()
+        return await super().set_foreign_keys(is_wanted)
+
+    def _flush(self, call: Call) -> Outcome:
+        model = _model(call.statements[0][0].split()[2])
+        objects = [model(id=key, name=name, size=size) for _, (key, name, size) in call.statements]
+        with self._rejections(), orm.Session(self._bind, expire_on_commit=False) as session:
+            session.add_all(objects)
+            try:
+                session.commit()
+            except sqlalchemy.exc.DBAPIError as error:
+                raise error.orig from None
+        return Outcome(rows=tuple((each.id,) for each in objects))
+
+
+@functools.cache
+def _model(table: str) -> Any:
+    class Base(orm.DeclarativeBase):
+        pass
+
+    class Row(Base):
+        __tablename__ = table
+        id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+        name: orm.Mapped[str | None]
+        size: orm.Mapped[int | None]
+
+    return Row
 
 
 class Asyncio:

@@ -112,7 +112,7 @@ class FileTwin:
             theirs = await self._file.run(call)
         except RejectedError as error:
             self._require(False, f"the file raised {error}, but the cluster returned {ours!r:.{_SHOWN_CHARACTERS}}")
-        is_ordered = call.method == "query" and "ORDER BY" in call.statements[0][0]
+        is_ordered = call.method == "flush" or (call.method == "query" and "ORDER BY" in call.statements[0][0])
         self._require_equal("rows", _comparable(ours, is_ordered), _comparable(theirs, is_ordered))
         if theirs.rows or call.method == "query":  # On a file, ALTER TABLE has the columns of an internal check.
             self._require_equal("columns", [ours.columns], [theirs.columns])
@@ -133,11 +133,15 @@ class FileTwin:
         steps = [Call("execute", [statement]) for statement in call.statements]
         if call.method == "query":
             return not await self._file_accepts(steps)
+        if call.method == "flush":
+            self._require(not await self._file_accepts([call]), "only the cluster rejected the flush")
+            return True
         stored = await self._content(interface)
         for index, step in enumerate(steps):
             if await self._content(self._file) == stored:
+                is_autocommit = not self._file.connection.in_transaction
                 self._file.connection.execute("SAVEPOINT trial")
-                is_accepted = await self._file_accepts(steps[index:], undoes_failure=call.method == "executescript")
+                is_accepted = await self._file_accepts(steps[index:], undoes_failure=is_autocommit)
                 if index and error.is_constraint:  # It has kept some rows, so it must keep all that the file does.
                     self._require_equal("data after the error", stored, await self._content(self._file))
                 self._file.connection.execute("ROLLBACK TO trial")

@@ -14,7 +14,7 @@ from samples import random_queries, random_sql
 from samples.random_sql import Statement
 
 # Each of these has the primary key `id`, and accepts a row that has nothing else.
-WATCHED_TABLES = ("item", "token")
+WATCHED_TABLES = ("item", "token", "login")
 # SQLite versions disagree on how to round and format reals, and on JSON escapes.
 _PRICE_EXPRESSIONS = ("round(price, 2)", "CAST(price / 3 AS TEXT)", "printf('%.2f', price)", "cents")
 _SCHEMA = f"""
@@ -33,6 +33,20 @@ CREATE TRIGGER grown AFTER INSERT ON tree WHEN new.name = 'b' BEGIN INSERT INTO 
 CREATE TRIGGER skipped BEFORE INSERT ON tree WHEN new.name = 'c' BEGIN SELECT RAISE(IGNORE); END;
 CREATE VIEW shelf AS SELECT id, name, size FROM item;
 CREATE TRIGGER shelved INSTEAD OF INSERT ON shelf BEGIN INSERT INTO item VALUES (new.id, new.name, new.size); END;
+CREATE TABLE login (id INTEGER PRIMARY KEY, name TEXT, size INT);
+CREATE UNIQUE INDEX one_large ON login (CASE WHEN size > '2' THEN name END);
+CREATE UNIQUE INDEX by_parity ON login (size, id % 2) WHERE size < 3;
+CREATE TABLE customer (id INTEGER PRIMARY KEY);
+INSERT INTO customer VALUES {", ".join(f"({n})" for n in range(9))};
+CREATE TABLE purchase (id INTEGER PRIMARY KEY, name TEXT, size REFERENCES customer);
+CREATE TABLE orphan (purchase INTEGER REFERENCES purchase);
+INSERT INTO orphan VALUES {", ".join(f"({n})" for n in range(15, 400, 5))};
+CREATE TABLE invoice (id INTEGER PRIMARY KEY AUTOINCREMENT, name TEXT, size INT);
+CREATE TABLE journal (invoice, previous, name);
+CREATE TRIGGER noted BEFORE INSERT ON invoice BEGIN
+    INSERT INTO journal SELECT max(seq) + 1, (SELECT max(id) FROM invoice), new.name
+    FROM sqlite_sequence WHERE name = 'invoice';
+END;
 CREATE TABLE document (id INTEGER PRIMARY KEY, body TEXT, name AS (body ->> 'name'), copy);
 CREATE INDEX by_document_name ON document (name);
 CREATE TABLE event (id INTEGER PRIMARY KEY, modifier, at DEFAULT (datetime(86400, 'unixepoch', 'localtime')));
@@ -54,13 +68,17 @@ _TIMES = (
     *("datetime(0, 'unixepoch', 'local' || 'time')", "datetime(0, 'unixepoch', modifier)", "date(0, '+1 day')"),
 )
 _CONFLICT_CLAUSES = ("", "", "OR REPLACE", "OR REPLACE", "OR IGNORE", "OR FAIL")
+_COMMENTS = ("", "", "", " /* a; 'b */", " -- c; END\n")
 _UPSERTS = ("", "", "", " ON CONFLICT DO NOTHING", " ON CONFLICT DO UPDATE SET size = excluded.size")
 
 
 class Call(NamedTuple):
-    """One method call. `statements` lists what it runs: one for each row of `executemany`, or line of a script."""
+    """One method call. `statements` lists what it runs: one for each row of `executemany`, or line of a script.
 
-    method: Literal["query", "execute", "executemany", "executescript"]
+    A `flush` has an INSERT for each object, and stands for a SQLAlchemy session that adds them and commits.
+    """
+
+    method: Literal["query", "execute", "executemany", "executescript", "flush"]
     statements: list[Statement]
     has_begin: bool = False
 
@@ -102,7 +120,7 @@ class Cases:
             *(("INSERT INTO product (price) VALUES (?)", (price,)) for price in _PRICES),
             *((random_queries.INSERT, (value,)) for value in random_queries.VALUES),
             *(("INSERT INTO document (body) VALUES (?)", (self._document(),)) for _ in range(4)),
-            *(self._insert(table) for table in ("item", "part", "token", "tree") * 6),
+            *(self._insert(table) for table in ("item", "part", "token", "tree", "login", "purchase", "invoice") * 6),
             *self._script.take(25),
         ]
 
@@ -110,12 +128,13 @@ class Cases:
         """Yield rounds that have every kind of case, so that a short run omits none."""
         makers = [self._rows, self._rows, self._many, self._many, self._lines, self._prices, self._json, self._time]
         makers += [self._any_statement, self._any_statement, self._any_queries]
+        makers += [self._load, self._load, self._flush, self._flush]
         while True:
             for make in self._random.sample(makers, len(makers)):
                 yield make()
 
     def _table(self) -> str:
-        return self._pick(("item", "item", "token", "token", "part", "tree"))
+        return self._pick(("item", "item", "token", "token", "part", "tree", "login", "login", "purchase", "invoice"))
 
     def _row(self, table: str) -> tuple[object, ...]:
         key = self._random.randint(0, 12)
@@ -179,7 +198,27 @@ class Cases:
         table = self._table()
         writes = [self._write(table) for _ in range(3)]
         lines = [(_with_literals(self._pick(writes)[0], self._row(table)), ()) for _ in range(self._pick((2, 5, 12)))]
+        lines = [(sql + self._pick(_COMMENTS), ()) for sql, _ in lines]
         return self._with_counters(Call("executescript", lines, has_begin=self._random.random() < 0.3))
+
+    def _new_rows(self) -> list[Statement]:
+        """Return INSERTs of rows with generated ids. Some purchases have no customer, and some adopt an orphan."""
+        table = self._pick(("purchase", "purchase", "invoice", "invoice", "part", "login"))
+        verb = "REPLACE" if table == "login" else "INSERT"
+        rows = [(None, *self._row(table)[1:]) for _ in range(self._pick((4, 8, 12)))]
+        return [(f"{verb} INTO {table} (id, name, size) VALUES (?, ?, ?)", row) for row in rows]
+
+    def _load(self) -> Case:
+        statements = self._new_rows()
+        lines = [(_with_literals(*statement), ()) for statement in statements]
+        return self._with_counters(self._pick((Call("executemany", statements), Call("executescript", lines))))
+
+    def _flush(self) -> Case:
+        statements = [(sql.replace("REPLACE", "INSERT"), row) for sql, row in self._new_rows()]
+        if self._random.random() < 0.3:
+            first_id = self._random.randrange(500)
+            statements = [(sql, (first_id + n, *row[1:])) for n, (sql, row) in enumerate(statements)]
+        return Case([Call("flush", statements)], [])
 
     def _prices(self) -> Case:
         def condition() -> str:
