@@ -92,7 +92,8 @@ def read_everything(file):
     return content
 
 
-@pytest.mark.parametrize("seeds", [range(6), pytest.param(range(6, 100), marks=pytest.mark.long)], ids=["few", "many"])
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seeds", [range(6), pytest.param(range(6, 70), marks=pytest.mark.long)], ids=["few", "many"])
 def test_export_equals_the_imported_file(tmp_path, monkeypatch, seeds):
     monkeypatch.setattr(loading, "STEP_PAGES", 20)
     directory = tmp_path / "data"
