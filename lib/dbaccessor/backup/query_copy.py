@@ -26,6 +26,7 @@ _BATCH_BYTES: Final = 4 << 20
 _FIRST_BATCH_ROWS: Final = 8
 _MAX_BATCH_ROWS: Final = 10_000
 _ROWID_NAMES: Final = ("rowid", "oid", "_rowid_")
+_STORED: Final = 3  # The value of `hidden` in `table_xinfo` for a stored generated column.
 _SCHEMA: Final = "SELECT type, name, tbl_name, rootpage, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid"
 
 
@@ -95,7 +96,8 @@ def _copy_rows(source: Source, target: sqlite3.Connection, table: str) -> None:
     limit = _FIRST_BATCH_ROWS
     while rows := source(query := layout.select(key, limit), key):
         for row in rows:
-            target.execute(layout.insert(row), row)
+            values = row[: len(layout.columns)]
+            target.execute(layout.insert(values), values)
         if _with_types(target.execute(query, key)) != _with_types(rows):
             raise CannotCopy(f"SQLite {sqlite3.sqlite_version} would change values in the table {table}")
         key = layout.key_of(rows[-1])
@@ -104,10 +106,14 @@ def _copy_rows(source: Source, target: sqlite3.Connection, table: str) -> None:
 
 
 class _Layout(NamedTuple):
-    """The columns to copy from a table, and the (column, collation) pairs of its unique key. All are quoted."""
+    """The columns to copy from a table, and the (column, collation) pairs of its unique key. All are quoted.
+
+    SQLite computes the `stored_columns` again, and another version may get other values. They are only compared.
+    """
 
     table: str
     columns: list[str]
+    stored_columns: list[str]
     key: list[tuple[str, str]]
 
     @classmethod
@@ -115,18 +121,20 @@ class _Layout(NamedTuple):
         """Describe a table. Raises CannotCopy if SQL can't name its rowid."""
         table_info = database.execute("SELECT name, hidden FROM pragma_table_xinfo(?)", (table,)).fetchall()
         columns = [quoted(name) for name, is_generated in table_info if not is_generated]
+        stored_columns = [quoted(name) for name, hidden in table_info if hidden == _STORED]
         # A table has an index of its own name only if it is WITHOUT ROWID.
         if key := database.execute("SELECT name, coll FROM pragma_index_xinfo(?) WHERE key", (table,)).fetchall():
-            return cls(quoted(table), columns, [(quoted(name), quoted(collation)) for name, collation in key])
+            quoted_key = [(quoted(name), quoted(collation)) for name, collation in key]
+            return cls(quoted(table), columns, stored_columns, quoted_key)
         names = {name.lower() for name, _ in table_info}
         if (rowid := next((name for name in _ROWID_NAMES if name not in names), None)) is None:
             raise CannotCopy(f"the columns of the table {table} hide its rowid")
-        return cls(quoted(table), [rowid, *columns], [(rowid, "BINARY")])
+        return cls(quoted(table), [rowid, *columns], stored_columns, [(rowid, "BINARY")])
 
     def select(self, after_key: Row, limit: int) -> str:
         """Return the query for the rows that follow a key, which is also its parameters. () is before all rows."""
         # The unary plus hides a column's declared type, so that no client converts its values.
-        sql = f"SELECT {', '.join(f'+{column}' for column in self.columns)} FROM {self.table}"
+        sql = f"SELECT {', '.join(f'+{column}' for column in self.columns + self.stored_columns)} FROM {self.table}"
         if after_key:
             pairs = zip(after_key, self.key, strict=True)
             bounds = ", ".join(f"{_placeholder(value)} COLLATE {collation}" for value, (_, collation) in pairs)

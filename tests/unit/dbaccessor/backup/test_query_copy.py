@@ -83,8 +83,12 @@ def test_the_encoding_and_rows_that_violate_constraints_are_kept(tmp_path):
             "CREATE TABLE t (a BLOB); INSERT INTO t VALUES (1); PRAGMA writable_schema = ON;"
             " UPDATE sqlite_schema SET sql = 'CREATE TABLE t (a TEXT)'"
         ),
+        (
+            "CREATE TABLE t (a, b AS (a + 1) STORED); INSERT INTO t VALUES (1); PRAGMA writable_schema = ON;"
+            " UPDATE sqlite_schema SET sql = replace(sql, '+ 1', '+ 2')"
+        ),
     ],
-    ids=["hidden rowid", "changed affinity"],
+    ids=["hidden rowid", "changed affinity", "stored column that is computed differently"],
 )
 def test_a_table_that_would_differ_is_refused(tmp_path, script):
     with closing(sqlite3.connect(":memory:")) as source:
