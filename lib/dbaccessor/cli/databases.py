@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import sys
 from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -84,7 +83,9 @@ def drop(directory: Path, name: str, *, is_confirmed: bool) -> str:
     entry = _run(directory, find)
     if entry.state == "unfinished import":
         raise errors.Refused(reservations.unfinished(name))
-    if not is_confirmed and not _ask(f"drop the database {name} ({_format(entry.size_bytes)}) on every member?"):
+    if not is_confirmed and not standard_output.confirm(
+        f"drop the database {name} ({_format(entry.size_bytes)}) on every member?"
+    ):
         raise errors.Refused(f"nothing was changed: add --yes to drop the database {name} and delete all of its data")
     remedy = f"if `dbaccessor databases` still lists {name}, repeat the command"
     interrupts.describe(lambda: remedy)
@@ -131,13 +132,6 @@ async def _refuse_controllers(databases: Databases) -> None:
         raise errors.Refused(
             "controllerd manages this cluster's databases: to drop an application's, use the drop-database action"
         )
-
-
-def _ask(question: str) -> bool:
-    if not sys.stdin.isatty():
-        return False
-    print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
-    return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 def _format(size_bytes: int) -> str:

@@ -94,8 +94,8 @@ def test_requirements_hold_all_that_the_charm_and_controllerd_import():
     owners = importlib.metadata.packages_distributions()
 
     for path in (*(ROOT / "src").rglob("*.py"), *(ROOT / "lib").rglob("*.py")):
-        if path.is_relative_to(ROOT / "lib/dbaccessor/frameworks"):
-            continue  # Only the frameworks import these modules (tests/unit/test_imports.py).
+        if path.is_relative_to(ROOT / "lib/dbaccessor/frameworks") or path == ROOT / "lib/dbaccessor/testing/plugin.py":
+            continue  # Only the frameworks and pytest import these modules (tests/unit/test_imports.py).
         for module in _imported(path) - ours:
             if module in owners:  # Else it is the standard library's.
                 assert pinned & {_normal(owner) for owner in owners[module]}, f"{path.name} imports {module}"

@@ -83,7 +83,7 @@ def test_files_of_a_new_machine_suffice_to_run_agentd(tmp_path: Path):
     assert (service.restart, service.wanted_by, spec.services) == ("always", ("multi-user.target",), (service.name,))
     (archive,) = spec.archives
     assert service.environment["PYTHONPATH"] == archive.folder
-    assert len(archive.content) < 1 << 20
+    assert len(archive.content) < 3 << 19  # The engine would not fit.
     with tarfile.open(fileobj=io.BytesIO(archive.content)) as packed:
         packed.extractall(tmp_path / "lib", filter="data")
     (tmp_path / "machine.json").write_text(files["/var/lib/ha-agent/machine.json"])

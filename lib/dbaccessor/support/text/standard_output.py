@@ -53,6 +53,14 @@ def warn(line: str) -> None:
     print_lines([line], sys.stderr)
 
 
+def confirm(question: str) -> bool:
+    """Ask a yes-or-no question. Without a terminal, the answer is no."""
+    if not sys.stdin.isatty():
+        return False
+    print(f"{plain(question, None)} [y/N] ", end="", file=sys.stderr, flush=True)
+    return sys.stdin.readline().strip().lower() in ("y", "yes")
+
+
 def print_data(records: Iterable[str], ending: str = "\n") -> None:
     """Print each record exactly, followed by `ending`, or on a terminal by the terminal's own line ending.
 

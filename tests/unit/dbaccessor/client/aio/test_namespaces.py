@@ -58,9 +58,13 @@ def test_concurrent_opens_share_a_lookup_in_the_list(monkeypatch: pytest.MonkeyP
         await asyncio.sleep(0.01)
         return SimpleNamespace(rows=((json.dumps({name: "" for name in looks[-1] if name != "gone"}),),))
 
+    async def explain_absence(*_: object, **__: object) -> errors.NoDatabase:
+        return errors.NoDatabase("there is no database")
+
     async def play() -> list[BaseException | Any]:
         databases = Databases(leader, None, defaultdict(Namespace))  # type: ignore[arg-type]
         monkeypatch.setattr(databases.database("controller"), "read", read)
+        monkeypatch.setattr(databases.unlisted("controller"), "run", explain_absence)
         names = ["first", "gone", *(f"m{number}" for number in range(300))]
         return await asyncio.gather(*(databases.database(n).read("SELECT 1") for n in names), return_exceptions=True)
 

@@ -83,13 +83,10 @@ def test_statements_that_write_attach_or_describe_the_replica_raise(run, writer,
     assert not (tmp_path / "other").exists()
 
 
-def test_a_column_whose_values_libdqlite_changes_leaves_the_database_to_the_leader(run, writer):
-    assert run("SELECT a FROM t").rows
+def test_a_boolean_column_is_read_as_stored(run, writer):
     writer.execute("ALTER TABLE t ADD b BOOLEAN")
 
-    for _ in range(2):
-        with pytest.raises(sqlite3.NotSupportedError):
-            run("SELECT a FROM t")
+    assert set(run("SELECT b FROM t").rows) == {(None,)}
 
 
 def test_endless_query_stops_at_its_deadline_even_while_streaming(run):
