@@ -314,7 +314,8 @@ class Databases:
         stored_id = await _run_idempotent(self.unlisted(name), read_incarnation, deadline)
         is_own = await controller.run(is_still_own, read_only=True, deadline_seconds=retry.left(deadline))
         if is_own:  # Otherwise, the content may be that of a later import.
-            await self._clear(name, stored_id, deadline)
+            dropped = await controller.run(tombstones.names, read_only=True, deadline_seconds=retry.left(deadline))
+            await self._clear(name, stored_id, deadline, seals=name in dropped)
         await _run_idempotent(controller, lambda tx: reservations.release(tx, name, own_id), deadline)
         return True
 
@@ -357,15 +358,18 @@ class Databases:
         if not is_cancelled and stored_id and await self._listed_incarnation(name, deadline) is None:
             await self._clear(name, stored_id, deadline)
 
-    async def _clear(self, name: str, incarnation: str, deadline: float) -> None:
+    async def _clear(self, name: str, incarnation: str, deadline: float, *, seals: bool = False) -> None:
         """Delete the content of the database if the content still belongs to this incarnation.
 
-        With "", delete only internal tables, which any write transaction creates.
+        With "", delete only internal tables, which any write transaction creates. `seals` is for a dropped name.
         """
 
         async def clear(tx: Transaction) -> None:
             if await read_incarnation(tx) == incarnation and (incarnation or not await has_user_objects(tx)):
-                await schema.empty(tx)
+                if not seals:
+                    await schema.empty(tx)
+                elif not await tombstones.is_sealed(tx):
+                    await tombstones.seal(tx)
 
         await _run_idempotent(self.unlisted(name), clear, deadline, foreign_keys=False)
 

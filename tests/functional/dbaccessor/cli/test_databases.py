@@ -10,10 +10,12 @@ import sqlite3
 import pytest
 
 import dbaccessor
+from clusters import imports
 from clusters.embedded import on_one
 from clusters.interrupted_commits import is_interrupted
 from clusters.served_members import ready_member
 from dbaccessor import dbapi, errors
+from dbaccessor.backup import loading
 from dbaccessor.cli import entry_point
 from dbaccessor.client.aio import reservations
 from message_facts import has_facts, with_facts
@@ -89,6 +91,30 @@ def test_an_open_connection_cannot_write_to_a_dropped_database(run, alone, direc
         with pytest.raises(dbapi.OperationalError, match="was dropped"), db:
             db.execute("CREATE TABLE IF NOT EXISTS t (a)")
     assert "busy" not in listing(run)
+
+
+@pytest.mark.parametrize("has_loaded", [True, False])
+def test_a_dropped_database_stays_closed_after_a_cancelled_import(cluster, tmp_path, monkeypatch, has_loaded):
+    monkeypatch.setattr(loading, "STEP_PAGES", imports.SHORT_STEP_PAGES)
+    file = imports.write(tmp_path / "file", imports.ITEMS.format(rows=1500))
+
+    async def play(accessor):
+        databases = accessor._running.databases
+        await databases.create("shop")
+        await databases.drop("shop")
+        if has_loaded:
+            await imports.kill_while_loading(databases, file, "shop")
+        else:
+            await databases.database("controller").run(lambda tx: reservations.take(tx, "shop", "import-1"))
+
+        assert await databases.cancel_import("shop")
+
+        with pytest.raises(errors.NoDatabase, match="was dropped"):
+            await databases.unlisted("shop").execute(FILL)  # Like an open connection, this handle skips the list.
+        await imports.add(databases, file, "shop")
+        assert (await databases.database("shop").execute("DELETE FROM item")).rows_affected == 1500
+
+    on_one(cluster, play)
 
 
 def test_only_a_command_brings_a_dropped_name_back(run, tmp_path):
