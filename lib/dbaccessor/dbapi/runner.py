@@ -11,7 +11,7 @@ from typing import Protocol
 from dbaccessor import errors
 from dbaccessor.client.core.batching import can_batch, reserve, run_script
 from dbaccessor.client.core.blocking import run_blocking
-from dbaccessor.dbapi import batching, conversion, rewriting
+from dbaccessor.dbapi import batching, built_ins, conversion, rewriting
 from dbaccessor.dbapi.functions import Functions
 from dbaccessor.dbapi.preparation import Preparer
 from dbaccessor.dbapi.rewriting import NOTHING, Edit
@@ -132,7 +132,8 @@ class Runner:
         run_blocking(run_script(batching.Target(self._transactions), script, self._make_series, run_alone, report))
 
     def _make_series(self, text: str) -> Script | None:
-        if self._rules.trace.callback is not None:
+        # SQLite's authorizer does not report collations, so the engine cannot stop before one that was replaced.
+        if self._rules.trace.callback is not None or any(map(built_ins.is_collation, self.functions.names)):
             return None
         return self._transactions.make_script(text, reserve(text, self.preparer.reserved_words()))
 

@@ -254,6 +254,14 @@ def test_trigger_sees_the_sequence_of_each_row(db):
     assert db.execute("SELECT * FROM journal").fetchall() == [(n,) for n in MANY]
 
 
+def test_script_cannot_use_a_replaced_collation_after_its_first_write(db):
+    db.executescript(f"{TABLES} INSERT INTO a VALUES (1, 'x'), (2, 'X')")
+    db.create_collation("NOCASE", lambda left, right: (left > right) - (left < right))
+
+    with pytest.raises(sqlite3.NotSupportedError, match="nocase is defined in Python"):
+        db.executescript("BEGIN; CREATE TABLE d (n); DELETE FROM d; DELETE FROM a WHERE n = 'x' COLLATE NOCASE; END")
+
+
 def act_as_older_leader(monkeypatch):
     """From now on, new connections find that the node does not run a series."""
     monkeypatch.setattr(base_connection, "PROTOCOL_QUERY", "SELECT no_such_function()")
