@@ -158,7 +158,7 @@ class DatabaseActions(ops.Object):
             yield archives.fetch(self._charm, params.file)
             return
         try:
-            times.parse(params.at, needs_zone=True)
+            times.parse_point(params.at, needs_zone=True)
             with work_folder.inside(paths.STATE_DIR) as folder:
                 words = ["backup", f"--namespace={params.database}", f"--at={params.at}"]
                 hactl_process.run(words, [str(folder / "history.tar")], log)

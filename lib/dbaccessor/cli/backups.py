@@ -96,8 +96,8 @@ def export(source: Path, file: Path, database: str, at: str | None = None) -> No
             unpacked, time = _unpack(source, database, work_dir)
         else:
             with progress.on_terminal(f"rebuilding {database}"):
-                rebuilt, unix_time = history.rebuild(source, database, at, work_dir)
-            unpacked, time = rebuilt[database], moments.show(unix_time)
+                rebuilt, point = history.rebuild(source, database, at, work_dir)
+            unpacked, time = rebuilt[database], moments.show_point(point)
         with progress.on_terminal(f"writing {database}"):
             _write_plain(unpacked, database, path)
     _report(file, f"is a plain SQLite file with the contents of {database} as of {plain(time)}")

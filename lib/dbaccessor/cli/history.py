@@ -25,26 +25,30 @@ from dbaccessor.status import Status
 from dbaccessor.support import decoding
 from dbaccessor.support.sanitize import plain
 from dbaccessor.support.text import standard_output, times
+from dbaccessor.support.text.times import Point
 
 _PART_BYTES = 4 << 20
 
 
-def rebuild(directory: Path, database: str, at: str, work_dir: Path) -> tuple[dict[str, Path], float]:
+def rebuild(directory: Path, database: str, at: str, work_dir: Path) -> tuple[dict[str, Path], Point]:
     """Write the database and the controller database into `work_dir`. Return their files, and their state's time."""
-    requested = _parse_time(at)
+    requested = _parse_point(at)
     replay = Replay(directory, database, work_dir)
-    with _reading(directory, requested):
-        moment = moments.choose(directory, requested)
+    with _reading(directory, requested.time):
+        sampled = moments.choose(directory, requested.time)
+        moment = moments.rewind(directory, sampled, requested.log_index) if requested.log_index else sampled
+        if moment is None:
+            raise moments.NotCovered(f"this member's history has no entry {requested.log_index} by that time")
         files = {CONTROLLER: replay.controller_file, database: replay.advance(moment)}
     for name, file in files.items():
         live_data.erase_deleted(name, file)
-    return files, moment.existed_at(requested)
+    return files, requested._replace(time=moment.existed_at(requested.time))
 
 
 def write_backup(directory: Path, database: str, at: str, work_parent: Path, write: Callable[[bytes], object]) -> None:
     """Pass `write` a partial backup with the database, and the controller database, as they were at this time."""
     with work_folder.inside(work_parent) as work_dir:
-        files, time = rebuild(directory, database, at, work_dir)
+        files, point = rebuild(directory, database, at, work_dir)
         if (identity := StateReader(directory).identity()) is None:
             raise errors.NotReady("this member is not in a cluster: try again once it has joined")
         entries = []
@@ -58,7 +62,7 @@ def write_backup(directory: Path, database: str, at: str, work_parent: Path, wri
             write(archive.padding(size))
             entries.append(archive.Entry(name=name, size=size, sha256=digest.hexdigest()))
         manifest = archive.Manifest(
-            made=moments.show(time, datetime.UTC),
+            made=moments.show(point.time, datetime.UTC),
             version=__version__,
             dqlite_version=native.load().version,
             controller_id=identity.controller_id,
@@ -74,17 +78,16 @@ def print_timeline(directory: Path, database: str, query: str | None, start: str
     """Print the query's first row at up to 21 times between `start` and `end`."""
     if not query:
         raise errors.Refused("the query is missing: add one, such as 'SELECT count(*) FROM orders'")
-    start_time = 0.0 if start is None else _parse_time(start)
-    end_time = math.inf if end is None else _parse_time(end)
-    with _reading(directory, start_time), tempfile.TemporaryDirectory(prefix="dbaccessor-timeline-") as work_dir:
-        for point in timeline.run(Replay(directory, database, Path(work_dir)), directory, query, start_time, end_time):
-            standard_output.print_line(f"{moments.show(point.time):29}  {plain(point.result)}")
+    period = Point(0) if start is None else _parse_point(start), Point(math.inf) if end is None else _parse_point(end)
+    with _reading(directory, period[0].time), tempfile.TemporaryDirectory(prefix="dbaccessor-timeline-") as work_dir:
+        for point, result in timeline.run(Replay(directory, database, Path(work_dir)), directory, query, *period):
+            standard_output.print_line(f"{moments.show_point(point):29}  {plain(result)}")
             standard_output.flush()
 
 
-def _parse_time(text: str) -> float:
+def _parse_point(text: str) -> Point:
     try:
-        return times.parse(text)
+        return times.parse_point(text)
     except times.BadTime as error:
         raise errors.Refused(str(error)) from None
 

@@ -16,6 +16,7 @@ from dbaccessor.member.history import layout
 from dbaccessor.member.history.layout import Sample
 from dbaccessor.state.reading import StateReader
 from dbaccessor.status import Status
+from dbaccessor.support.text.times import Point
 
 
 class Moment(NamedTuple):
@@ -43,14 +44,26 @@ def read(state_dir: Path, start: float = -math.inf, end: float = math.inf) -> It
     live = Listing.of(reader.data_dir)  # This comes first, because a segment is linked before the node deletes it.
     for log in layout.logs(state_dir):
         is_live = log.directory == live_directory
-        ends = {snapshot: log.end_after(snapshot) for snapshot in reversed(log.snapshots)}
-        reaches = [
-            (first, math.inf if is_live and layout.continues(live, last) else last) for first, last in ends.items()
-        ]
+        reaches = _find_reaches(log, live if is_live else None)
         for sample in (sample for number in log.sample_numbers for sample in log.samples(number, start, end)):
             snapshot = next((first for first, last in reaches if first <= sample.log_index <= last), None)
             if snapshot is not None:
                 yield Moment(sample, log.directory, snapshot, is_live)
+
+
+def rewind(state_dir: Path, moment: Moment, index: int) -> Moment | None:
+    """Return the state after an earlier entry of the same log, or None if the history doesn't have it."""
+    live = Listing.of(StateReader(state_dir).data_dir) if moment.is_live else None
+    for first, last in _find_reaches(layout.Log.of(moment.directory), live):
+        if first <= index <= min(last, moment.sample.log_index):
+            return moment._replace(sample=moment.sample._replace(log_index=index), snapshot=first)
+    return None
+
+
+def _find_reaches(log: layout.Log, live: Listing | None) -> list[tuple[int, float]]:
+    """Return each snapshot's index, newest first, with the last index that can be rebuilt from it."""
+    ends = {snapshot: log.end_after(snapshot) for snapshot in reversed(log.snapshots)}
+    return [(first, math.inf if live and layout.continues(live, last) else last) for first, last in ends.items()]
 
 
 def choose(state_dir: Path, requested: float) -> Moment:
@@ -100,3 +113,7 @@ def show(unix_time: float, zone: datetime.tzinfo | None = None) -> str:
     milliseconds = math.ceil(round(unix_time * 1000, 3))
     moment = datetime.datetime.fromtimestamp(milliseconds / 1000, datetime.UTC).astimezone(zone)
     return moment.isoformat(timespec="milliseconds" if moment.microsecond else "seconds")
+
+
+def show_point(point: Point) -> str:
+    return show(point.time) + (f"#{point.log_index}" if point.log_index else "")

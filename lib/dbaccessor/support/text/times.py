@@ -4,12 +4,27 @@ from __future__ import annotations
 
 import datetime
 import re
+from typing import NamedTuple
 
 from dbaccessor.support.text import spelling
 
 
 class BadTime(ValueError):
     """The text does not identify one point in time. The message gives an example that does."""
+
+
+class Point(NamedTuple):
+    """A point in the data history: a Unix time, and optionally an entry of the Raft log that was committed by then."""
+
+    time: float
+    log_index: int = 0
+
+
+def parse_point(text: str, *, needs_zone: bool = False) -> Point:
+    """Parse TIME or TIME#INDEX, as `timeline` prints them. Raises BadTime."""
+    if match := re.fullmatch(r"(.*)#([1-9][0-9]{0,18})", spelling.clean(text)):
+        return Point(parse(match[1], needs_zone=needs_zone), int(match[2]))
+    return Point(parse(text, needs_zone=needs_zone))
 
 
 def parse(text: str, *, needs_zone: bool = False) -> float:

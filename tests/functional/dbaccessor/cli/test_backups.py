@@ -245,20 +245,26 @@ def test_documented_steps_undo_an_accidental_delete_and_keep_later_writes(shell,
     orders = [(n, "ada" if n % 10 else "bob", n / 10) for n in range(12_000)]
     with contextlib.closing(alone.connect(autocommit=True)) as db:
         db.execute("CREATE TABLE orders (id INTEGER PRIMARY KEY, customer, total)")
-        db.executemany("INSERT INTO orders VALUES (?, ?, ?)", orders)
+        db.executemany("INSERT INTO orders VALUES (?, ?, ?)", orders[:-30])
         wait_for_sample()
         began = moments.show(max(moment.sample.since for moment in moments.read(directory)))
+        for order in orders[-30:]:  # The last ones share their half second with the mistake.
+            db.execute("INSERT INTO orders VALUES (?, ?, ?)", order)
         db.execute("DELETE FROM orders WHERE customer = 'ada'")
         db.execute("UPDATE orders SET total = 4")
         wait_for_sample()
 
-        *_, at = re.findall(r"(\S+) +10800\n", shell(f"{guide(0)} --from {began}"))
+        period = f"--from {began}"
+        for _ in range(3):
+            at, after = re.search(r"(\S+) +[1-9]\d*\n(\S+) +0\n", shell(f"{guide(0)} {period}")).groups()
+            period = f"--from {at} --to {after}"
         assert at in shell(re.sub(r"--at \S+", f"--at {at}", guide(2)))
         shell(f"python - <<'END'\n{guide(3)}\nEND")
 
         assert db.execute("SELECT * FROM orders").fetchall() == [(n, c, t if c == "ada" else 4) for n, c, t in orders]
     assert "it begins at" in shell("dbaccessor export /var/lib/shop old.sqlite --at 2020-01-01T00:00", 1)
     assert "no database maim at" in shell(f"dbaccessor export /var/lib/shop old.sqlite --at {at} --database maim", 1)
+    assert "failed at every time" in shell("dbaccessor timeline /var/lib/shop 'SELECT * FROM oders'", 1)
     assert "has no data history" in shell(f"dbaccessor export before.sqlite old.sqlite --at {at}", 1)
     alone.wait_for_status(0, lambda status: status["history"]["since"])
     assert "data history since" in shell("dbaccessor status /var/lib/shop")

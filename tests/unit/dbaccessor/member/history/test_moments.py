@@ -3,11 +3,12 @@
 import pytest
 
 from dbaccessor import errors
-from dbaccessor.member.history import layout, moments, recorder
+from dbaccessor.member.history import layout, moments, recorder, timeline
 from dbaccessor.member.history.moments import NotCovered
 from dbaccessor.member.peer_watch import StoredIndex
 from dbaccessor.status import Cluster, History, Member, Status
 from dbaccessor.support.text import times
+from dbaccessor.support.text.times import Point
 from message_facts import has_facts, with_facts
 
 T = 1_700_000_000
@@ -85,3 +86,24 @@ def test_a_sample_needs_a_majority_of_voters_that_had_stored_nothing_newer(store
     reports = [StoredIndex(name, None, index, asked_at) for name, (index, asked_at) in stored.items()]
 
     assert recorder.newest_until(7, {"a", "b", "c"}, reports) == until
+
+
+@pytest.mark.parametrize(
+    ("start", "end", "expected"),
+    [
+        (Point(T + 10.5), Point(T + 11), [(10.5, 0, 6), (11, 7, 7), (11, 8, 8), (11, 0, 9)]),
+        (Point(T + 11, 7), Point(T + 11, 8), [(11, 7, 7), (11, 8, 8)]),
+        (Point(T + 3), Point(T + 4), [(4, 0, 5)]),
+    ],
+)
+def test_a_short_timeline_has_each_commit_once(history, start, end, expected):
+    points = timeline.spread(history(*SAMPLES), start, end)
+
+    assert [(point.time - T, point.log_index, moment.sample.log_index) for point, moment in points] == expected
+    assert [times.parse_point(moments.show_point(point)) for point, _ in points] == [point for point, _ in points]
+
+
+def test_an_index_that_was_not_committed_by_its_time_is_not_offered(history):
+    state_dir = history(*SAMPLES)
+
+    assert moments.rewind(state_dir, moments.choose(state_dir, T + 11), 10) is None
