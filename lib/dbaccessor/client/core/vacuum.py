@@ -47,5 +47,5 @@ def _explain_size(database: str) -> str:
         f"VACUUM changed nothing, because the live data of {database} is too large to replicate in one transaction. To"
         f" get the space back, stop its writers, and run `dbaccessor export DIRECTORY FILE --database {database}`,"
         f" `dbaccessor drop-database DIRECTORY {database}` and `dbaccessor import DIRECTORY FILE --database"
-        f" {database}`. Under the charm, use the create-backup and restore-database actions instead"
+        f" {database}`. Under the charm, copy an application's database with the restore-database action instead"
     )
