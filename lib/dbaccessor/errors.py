@@ -86,6 +86,7 @@ def unwrap_group(error: BaseException) -> BaseException:
 # SQLite's primary result codes (the low byte of an extended code), and those that Dqlite adds.
 ERROR: Final = 1
 BUSY: Final = 5
+READONLY: Final = 8
 INTERRUPT: Final = 9
 IOERR: Final = 10
 NOT_FOUND: Final = 12

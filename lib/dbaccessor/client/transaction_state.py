@@ -40,6 +40,8 @@ class TransactionState:
     """Whether its queries run on a snapshot until its first write."""
     expects_write: bool = False
     """Whether the program's current call is a write, so the queries that prepare for it need no snapshot."""
+    is_implicit: bool = False
+    """Whether a statement began it, so that it ends again if the client may not take the write lock."""
 
     def is_lost(self) -> bool:
         """Return whether all its later statements and its commit are certain to fail."""

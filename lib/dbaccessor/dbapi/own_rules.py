@@ -48,6 +48,7 @@ class OwnRules(Rules):
         if self.serializable or statement.counts_rows or not begins_only_for_rows:
             self.trace.show(f"BEGIN {self.level if isinstance(self.level, str) else ''}")
             self.transactions.begin()
+            self.session.transaction.is_implicit = True
             if is_legacy and not self.serializable and not CHANGES_ROWS.match(statement.sql):
                 self._unexpected = _describe_unexpected(statement, self.session.transaction)
 

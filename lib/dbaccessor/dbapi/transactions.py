@@ -20,7 +20,6 @@ from dbaccessor.sql.rows import Rows
 from dbaccessor.sql.statements import Kind, Statement
 from dbaccessor.sql.values import Value
 
-_READONLY: Final = 8
 _QUERY_ONLY: Final = "attempt to write a readonly database: PRAGMA query_only is on"
 _INTERRUPTED_COMMIT: Final = errors.Indefinite("it was interrupted by an exception, so its outcome is unknown")
 _MAY_CHANGE_SCHEMA: Final = ("CREATE", "ALTER", "DROP", "ROLLBACK")
@@ -218,7 +217,7 @@ class Transactions:
 
     def check_writable(self) -> None:
         if self.settings.values["query_only"]:
-            raise errors.Refused(_QUERY_ONLY, code=_READONLY)
+            raise errors.Refused(_QUERY_ONLY, code=errors.READONLY)
 
     def run(self, statement: Statement, values: tuple[Value, ...]) -> Result:
         """Run a statement in the open transaction, or on its own if there is none."""

@@ -220,6 +220,8 @@ class Session:
         except errors.DbAccessorError as error:
             if transaction.replayable is not None:  # Otherwise nothing has happened yet.
                 self._note_failure(transaction, error)
+            elif transaction.is_implicit and error.code == errors.READONLY:
+                transaction.is_open = False  # Its queries would need the lock too.
             raise
         transaction.failure = None
         return outcome

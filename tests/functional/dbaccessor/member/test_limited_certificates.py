@@ -205,8 +205,22 @@ def test_the_db_api_reads_and_reports_each_refused_write(reader, writer):
             for sql in ("INSERT INTO t VALUES (2)", "CREATE TABLE u (x)", "BEGIN IMMEDIATE"):
                 with pytest.raises(dbapi.OperationalError, match="readonly database"):
                     connection.execute(sql)
-                connection.rollback()
                 assert connection.execute("SELECT x FROM t").fetchall() == [(1,)]
+                connection.rollback()
+            with pytest.raises(dbapi.OperationalError, match="readonly database"):
+                connection.executemany("INSERT INTO t VALUES (?)", [(2,), (3,)])
+            assert connection.execute("SELECT x FROM t").fetchall() == [(1,)]
+
+
+def test_a_refused_write_does_not_end_an_explicit_transaction(reader):
+    """Its later queries would silently read different snapshots."""
+    connection = dbaccessor.connect(tls=reader.folder, database=reader.database)
+    connection.execute("BEGIN")
+
+    with pytest.raises(dbapi.OperationalError, match="readonly database"):
+        connection.execute("DELETE FROM t")
+
+    assert connection.in_transaction
 
 
 def test_a_transaction_like_sqlite3s_reads_one_snapshot(reader, writer):
