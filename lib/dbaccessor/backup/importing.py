@@ -32,7 +32,7 @@ _PREFIX: Final = "import-"
 class Import:
     """One attempt to import the database `name`. Its methods raise DbAccessorError.
 
-    The database must be missing or empty, unless `old_copy` names the file in which to save its present content.
+    The database must be missing or empty. With `old_copy`, it must exist, and its content is saved in that file.
     """
 
     def __init__(
@@ -48,6 +48,11 @@ class Import:
         """Return the database's incarnation if it exists. Raises Refused if it may not be loaded. Changes nothing."""
         is_empty = await loading.is_empty(self._databases.connector, self._name)
         incarnation = await self._run(CONTROLLER, self._listed_incarnation, read_only=True)
+        if incarnation is None and self._old_copy is not None:
+            raise errors.NoDatabase(
+                f"there is no database {self._name} to replace, so nothing was changed: check the name with"
+                " `dbaccessor databases`, or omit --replace to add a new database"
+            )
         if incarnation is None:
             await self._run(self._name, self._read_content, read_only=True)
         elif not is_empty and self._old_copy is None:

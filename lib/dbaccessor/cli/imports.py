@@ -101,9 +101,10 @@ def _import_online(directory: Path, file: Path, database: str, *, replace: bool)
             raise errors.Refused(f"{error}; the old content is saved in {old_copy}") from error
         raise
     if old_copy.exists():
+        options = f"--database {database} --replace"
         return [
             f"replaced the database {database} with {file}",
-            f"its old content is saved in {old_copy}: to go back, import that file, and otherwise delete it",
+            f"its old content is saved in {old_copy}: to go back, import that file with {options}; otherwise delete it",
         ]
     return [f"added {file} to the running cluster as the database {database}"]
 

@@ -90,8 +90,8 @@ def test_kill_at_any_commit_leaves_the_old_rows_or_the_new(tmp_path, monkeypatch
         stack.enter_context(writing_to_another_database(members))
         kills = []
 
-        def run(file, name):
-            return entry_point.main(["import", str(tmp_path / "0"), str(file), "--database", name, "--replace"])
+        def run(file, name, *options):
+            return entry_point.main(["import", str(tmp_path / "0"), str(file), "--database", name, *options])
 
         def kill(_):
             kills.append(victim)
@@ -113,7 +113,7 @@ def test_kill_at_any_commit_leaves_the_old_rows_or_the_new(tmp_path, monkeypatch
             status = None
             with pytest.MonkeyPatch.context() as patch, contextlib.suppress(Killed):
                 after_commit(patch, number, kill)
-                status = run(new, name)
+                status = run(new, name) if target == "new" else run(new, name, "--replace")
             members.leader()
             if victim == "command":  # A write waits for the commit that was on its way.
                 with contextlib.suppress(dbapi.Error):

@@ -81,9 +81,14 @@ def test_command_replaces_a_database_under_an_open_connection_and_can_be_undone(
         assert run("import", new)[0] == 1
         assert read() == {"old a,last write"}
 
+        status, output = run("import", new, "--database", "mail", "--replace")
+        assert (status, has_facts(output, "no database mail", "omit --replace")) == (1, True)
+        assert "mail" not in run("databases")[1]
+
         status, output = run("import", new, "--replace")
         (saved,) = (tmp_path / "data" / "replaced").iterdir()
-        assert (status, has_facts(output, str(saved)), saved.stat().st_mode & 0o777) == (0, True, 0o600)
+        assert (status, saved.stat().st_mode & 0o777) == (0, 0o600)
+        assert has_facts(output, str(saved), "--database main --replace")
         programs[0].execute("INSERT INTO a VALUES ('next write')")
         assert read() == {"new a,next write"}
 
@@ -355,6 +360,8 @@ def test_file_that_crosses_the_lock_page_is_loaded(on_one_node, tmp_path, monkey
 def test_replacement_of_the_largest_permitted_size_fits_in_a_transaction(tmp_path):
     script = ITEMS.replace("randomblob(1000)", "zeroblob(1 << 20)")
     with served_members.Served(tmp_path):
+        assert entry_point.main(["create-database", str(tmp_path / "0"), "shop"]) == 0
         for rows, status in ((1, 0), (107, 0), (108, 1)):
             file = write(tmp_path / f"{rows}.sqlite", script.format(rows=rows))
-            assert entry_point.main(["import", str(tmp_path / "0"), str(file), "--replace"]) == status
+            words = ["import", str(tmp_path / "0"), str(file), "--database", "shop", "--replace"]
+            assert entry_point.main(words) == status

@@ -105,8 +105,9 @@ def test_export_equals_the_imported_file(tmp_path, monkeypatch, seeds):
                 for script in generate(random.Random(seed)):
                     database.executescript(script)
             name = f"file-{seed // 2}"  # Every second file replaces the one before it.
+            options = ["--replace"] if seed % 2 else []
 
-            assert entry_point.main(["import", str(directory), str(source), "--database", name, "--replace"]) == 0
+            assert entry_point.main(["import", str(directory), str(source), "--database", name, *options]) == 0
             assert entry_point.main(["export", str(directory), str(exported), "--database", name]) == 0
 
             assert read_everything(exported) == read_everything(source), f"seed {seed}"
