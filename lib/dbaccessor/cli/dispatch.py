@@ -35,6 +35,15 @@ from dbaccessor.support.text.reader import Unreadable
 _FAILED = 1
 _NO_QUORUM = 4
 _NOT_RUNNING = 5
+_NEED_MEMBER = (
+    "status",
+    "databases",
+    "create-database",
+    "drop-database",
+    "cancel-import",
+    "timeline",
+    *members.COMMANDS,
+)
 
 
 def run(options: argparse.Namespace) -> int:
@@ -77,6 +86,12 @@ def _execute(options: argparse.Namespace) -> int:
     if options.command == "serve":
         serving.serve(options)
     directory: Path = options.directory
+    needs_member = options.command in _NEED_MEMBER or (options.command == "backup" and not options.check)
+    if needs_member and remote.is_certificate_directory(directory):
+        raise errors.Refused(
+            f"{directory} has a client's certificate, which only works with `dbaccessor sql` and `export`: run"
+            f" `dbaccessor {options.command}` on a member's machine, with its state directory"
+        )
     temporary_files.fall_back_to(directory)
     match options.command:
         case "status":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import os
 import sqlite3
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -31,13 +32,23 @@ class Client:
     tls: Path
     members: str
 
+    @property
+    def is_read_only(self) -> bool:
+        limits = Keyring(self.tls).limits
+        return limits is not None and limits.is_read_only
+
     def connect(self, database: str) -> dbapi.Connection:
         return dbapi.connect(members=self.members or (), tls=self.tls, database=database, autocommit=True)
 
 
+def is_certificate_directory(directory: Path) -> bool:
+    # Unlike Path.exists on Python 3.12, this never raises for another user's directory.
+    return not paths.has_member(directory) and os.path.exists(directory / cert_files.CERTIFICATE)  # noqa: PTH110
+
+
 def find_client(directory: Path, members: str | None) -> Client | None:
     """Return the client whose certificate is in `directory`, or None if it has none. Raises Refused."""
-    if paths.has_member(directory) or not (directory / cert_files.CERTIFICATE).exists():
+    if not is_certificate_directory(directory):
         if members is not None:
             raise errors.Refused(
                 f"--members requires a client's certificate directory, but {directory} is not one: create one with"

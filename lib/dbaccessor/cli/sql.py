@@ -49,6 +49,7 @@ class Shell:
         self._connection.text_factory = _text_or_bytes
         self.database = database
         self.may_write = may_write
+        self._is_read_only = isinstance(source, remote.Client) and source.is_read_only
         self._output_format = output_format
         self._executed_count = 0
         self._is_interactive = False
@@ -115,7 +116,8 @@ class Shell:
         parsed = None if pragmas.parse(text) else statements.read(text)
         if parsed and parsed.kind is not Kind.READ:
             if not self.may_write:
-                raise errors.Refused(f"{parsed.verb} may modify the database: add --write to allow it")
+                remedy = "this certificate only permits reading" if self._is_read_only else "add --write to allow it"
+                raise errors.Refused(f"{parsed.verb} may modify the database: {remedy}")
             interrupts.defer()
         cursor = self._connection.execute(text, values)
         if parsed and (parsed.verb, parsed.kind) == ("ROLLBACK", Kind.CONTROL) and not self._is_interactive:

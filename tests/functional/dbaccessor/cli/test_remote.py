@@ -73,6 +73,18 @@ def test_the_member_refuses_a_write_and_another_database(run, laptop, tmp_path):
     assert not (tmp_path / "copy").exists()
 
 
+def test_only_a_certificate_that_may_write_is_told_to_add_the_option(run, alone, laptop):
+    _, *members = laptop
+
+    assert "only permits reading" in run("sql", *laptop, "DELETE FROM people", status=1)
+    assert "add --write" in run("sql", alone.root / "client", *members, "DELETE FROM people", status=1)
+
+
+@pytest.mark.parametrize("command", ["status", "databases"])
+def test_other_commands_recognise_a_certificate_directory(run, alone, command):
+    assert has_facts(run(command, alone.root / "client", status=1), "certificate", "sql", "export")
+
+
 def test_export_gives_the_same_file_as_on_a_member(run, alone, laptop, tmp_path):
     run("export", alone.root / "0", tmp_path / "local")
     run("export", *laptop, tmp_path / "remote")
