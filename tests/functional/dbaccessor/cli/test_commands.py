@@ -55,10 +55,11 @@ def dump(path):
 
 
 def test_status_lists_members_or_reports_that_none_runs(run, alone, directory, tmp_path):
-    first, *_, head, row, _, last, _reads = run("status", directory).splitlines()
-    assert first.startswith("cluster healthy, not HA: may lose 0 of 1 voter")
+    summary, table, details = run("status", directory).split("\n\n")
+    head, row = table.splitlines()
+    assert summary.startswith("cluster healthy, not HA: may lose 0 of 1 voter")
     assert head.startswith("MEMBER ") and f"{alone.addresses[0]}:17666" in row and "online, leader, local" in row
-    assert f"dbaccessor {dbaccessor.__version__}, Dqlite 1." in last
+    assert f"dbaccessor {dbaccessor.__version__}, Dqlite 1." in details
     assert "DQLITE ID" in run("--state-dir", directory, "status", "-v")
     assert json.loads(run("status", directory, "--format", "json"))["cluster"]["health"] == "healthy"
     assert "no member is running in" in run("status", tmp_path, status=5)
