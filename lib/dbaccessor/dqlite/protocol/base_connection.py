@@ -153,7 +153,7 @@ class BaseConnection(WireConnection):
                 raise
 
     def can_send_ahead(self, call: Call) -> bool:
-        return self.protocol > 0 and not call.statement.wants_own_rowid
+        return self.protocol > 0 and not (call.statement.wants_own_rowid or call.statement.wants_types)
 
     async def lock_and_send(self, call: Call, sent: Callable[[], None], *, deadline_seconds: float) -> None:
         """Take the write lock, and send the first statement with that request. Call `answer_as_leader` next.
