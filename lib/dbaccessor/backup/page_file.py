@@ -87,6 +87,11 @@ class PageFile:
         with _reading():
             return int(self._database.query("PRAGMA page_count")[0][0])
 
+    def drop_table(self, name: str) -> None:
+        """Leave this table out of the load, if the file has it."""
+        with _reading():
+            self._database.query(f"DROP TABLE IF EXISTS {quoted(name)}")
+
     def adopt(self, identity: Identity) -> int:
         """Store the identity in the file, and return the new page count.
 
