@@ -194,9 +194,10 @@ hand-over-database:
   additionalProperties: false
 restore-database:
   description: |
-    Restore one application's database from a backup or from the data history into a new database, without interrupting
-    any application or changing any existing database. Then use `hand-over-database` to assign the new database to an
-    application. For a large database, pass `--wait 1h` to `juju run`.
+    Restore one database from a backup or from the data history, while all others keep serving. An application's database
+    is restored into a new one, which you then assign with `hand-over-database`. A job's database is replaced: the action
+    pauses the job and saves the old content on this unit, and you then run `resume-job`. For a large database, pass
+    `--wait 1h` to `juju run`.
   params:
     at:
       type: string
@@ -212,13 +213,13 @@ restore-database:
         juju scp FILE controller/0:/tmp/
     database:
       type: string
-      description: The database's name in the backup, or at that time.
+      description: The database's name in the backup, or at that time, such as app-shop or job-census.
     confirm:
       type: string
       default: ""
       description: |
-        The database name, repeated as confirmation. Required only if, at the time of the backup, the application had
-        moved to another database or this database was incomplete.
+        The database name, repeated as confirmation. Required for a job's database. For an application's, it is required
+        only if, at the time of the backup, the application had moved to another database or this one was incomplete.
   required: [database]
   additionalProperties: false
 drop-database:

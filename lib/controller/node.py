@@ -17,6 +17,8 @@ from controller import schema
 from controller.engine import Getter, Manifold, Missing, Worker
 from controller.unit import backup_transfer, hold
 from dbaccessor import errors
+from dbaccessor.backup import importing
+from dbaccessor.backup.loading import Source
 from dbaccessor.epoch import Epoch
 from dbaccessor.member import worker as db_worker
 from dbaccessor.state.identity import Identity
@@ -151,6 +153,10 @@ class Databases:
     @property
     def is_member(self) -> bool:
         return self._worker.is_member
+
+    async def replace(self, name: str, source: Source, old_copy: Path) -> None:
+        """Replace a database's content in one step, and save any old content in the SQLite file `old_copy`."""
+        await importing.Import(self._worker.databases, name, old_copy=old_copy).run(source)
 
     async def until_serving(self) -> Identity:
         """Wait indefinitely until the node is serving, and return its identity. The status shows why it is waiting."""

@@ -1,4 +1,4 @@
-"""The actions that list, hand over, restore and drop the databases of related applications."""
+"""The actions that list, hand over, restore and drop the databases of related applications, and restore a job's."""
 
 from __future__ import annotations
 
@@ -20,11 +20,13 @@ from actions import parameters, results
 from applications import client_relation, databases, ownership, records, remembered
 from applications.ownership import Requester
 from backup import archives
+from controller.unit import job_databases
 from controller.unit.database_records import Record, State, last_successor
 from controller.unit.failure import Failure, InDoubt
 from dbaccessor import errors
 from dbaccessor.backup import work_folder
 from dbaccessor.support.text import times
+from jobs import restore as job_restore
 
 # A unit changes this key in its peer databag to trigger a hook on the leader unit. The value is never read.
 _RESTORED_KEY = "restored-database"
@@ -109,6 +111,38 @@ class DatabaseActions(ops.Object):
 
     def restore_database(self, event: ops.ActionEvent) -> None:
         params = event.load_params(parameters.RestoreDatabase)
+        if params.database.startswith(job_databases.PREFIX):
+            self._restore_job_database(event, params)
+        else:
+            self._restore_application_database(event, params)
+
+    def _restore_job_database(self, event: ops.ActionEvent, params: parameters.RestoreDatabase) -> None:
+        database = params.database
+        old_copy = paths.BACKUPS / job_databases.name_old_copy(database)
+        with results.fail_on_error(event):
+            if params.confirm != database:
+                raise Failure(
+                    f"this pauses the job, interrupts any run, and replaces the data in {database} after saving it: to"
+                    f" proceed, add confirm={database}"
+                )
+            with self._open_source(params, event.log) as file:
+                event.log(f"reading {database} from {'the data history' if params.at else file}")
+                try:
+                    restored = job_restore.restore(file, database, old_copy)
+                finally:
+                    if old_copy.exists():
+                        event.set_results({"previous": str(old_copy)})
+            content = f"is as it was at {restored.made}" if restored.made else f"has the content of {file.name}"
+            resume = f"resume-job name={restored.job}" + (f" model={restored.model}" if restored.model else "")
+            event.set_results(
+                {
+                    "database": database,
+                    "done": f"{database} {content}, and job {restored.job} is paused",
+                    "next": results.command(f"juju run {self._charm.unit.name} {resume}"),
+                }
+            )
+
+    def _restore_application_database(self, event: ops.ActionEvent, params: parameters.RestoreDatabase) -> None:
         with results.fail_on_error(event), self._open_source(params, event.log) as file:
             name = f"{ownership.stem(params.database)}.{datetime.datetime.now(datetime.UTC):%Y%m%dt%H%M%S}"
             receiver = self._find_receiver(params.database)

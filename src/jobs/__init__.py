@@ -1,1 +1,1 @@
-"""The charm's support for jobs: their settings, and the systemd services that run them."""
+"""The charm's support for jobs: their settings, the systemd services that run them, and restoring their data."""

@@ -183,3 +183,44 @@ def test_a_run_finishes_before_its_unit_is_removed(deployment: Deployment, tmp_p
     recorded = json.loads(app.action(staying, "list-job-runs", name="census")["json"])
     app.action(staying, "pause-job", name="census")  # The end of the model would wait for the second run.
     assert [row["outcome"] for row in recorded if row["attempt"]] == ["running", "succeeded"]
+
+
+def test_a_jobs_database_is_restored_from_a_backup_and_from_the_history(deployment: Deployment, tmp_path: Path):
+    app = deployment
+    app.deploy(1)
+    app.stop_writing()
+    install(app, job_package.census(app.charm, tmp_path, "1"))
+    app.hactl(FIRST, "job-config", "census", f"token={TOKENS[0]}")
+    app.action(FIRST, "pause-job", name="census")
+    query = ("--namespace", "job-census", "SELECT count(*) FROM runs")
+
+    def count_rows() -> int:
+        return json.loads(app.on(FIRST, "hactl", "sql", "--format=json", *query))["rows"][0][0]
+
+    def add_row() -> int:
+        app.action(FIRST, "run-job", name="census", wait=True)
+        return count_rows()
+
+    def restore(**source: str) -> dict[str, str]:
+        return app.action(FIRST, "restore-database", database="job-census", confirm="job-census", **source)
+
+    def times_with(rows: int) -> list[str]:
+        return re.findall(rf"(\S+) +{rows}$", app.try_on(FIRST, "hactl", "timeline", *query).stdout, re.MULTILINE)
+
+    rows_in_backup = add_row()
+    backup = app.action(FIRST, "create-backup")["file"]
+    rows_in_history = add_row()
+    at = until("the history has the row", lambda: times_with(rows_in_history))[-1]
+    latest_rows = add_row()
+
+    previous = restore(file=backup)["previous"]
+    assert count_rows() == rows_in_backup
+    restore(at=at)
+    assert count_rows() == rows_in_history
+    action, *words = restore(file=Path(previous).name)["next"].split()[3:]
+    assert (count_rows(), listed(app)["state"]) == (latest_rows, "paused")
+
+    app.action(FIRST, action, **dict(word.split("=") for word in words))
+    until("the job continues", lambda: count_rows() > latest_rows)
+    restore(file=backup)
+    assert (count_rows(), listed(app)["state"]) == (rows_in_backup, "paused")

@@ -17,6 +17,7 @@ import msgspec
 
 from controller.domain import application_databases
 from controller.node import Databases
+from controller.unit import job_databases
 from controller.unit.database_records import PREFIX, Change, Record, last_successor
 from dbaccessor import errors
 from dbaccessor.backup import loading
@@ -47,8 +48,8 @@ async def restore(databases: Databases, file: str, database: str, name: str, con
     namespaces.check_name(name)
     if not (database.startswith(PREFIX) and name.startswith(PREFIX)):
         raise errors.Refused(
-            f"{database} is not an application database, whose name must begin with {PREFIX}: restore the whole backup,"
-            " or copy rows from it with `dbaccessor export`"
+            f"{database} is not an application database ({PREFIX}…) or a job's ({job_databases.PREFIX}…): restore the"
+            " whole backup, or copy rows from it with `dbaccessor export`"
         )
     controller = databases.database(CONTROLLER)
     await loading.require_support(databases.connector)

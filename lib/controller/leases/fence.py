@@ -20,6 +20,8 @@ from dbaccessor.client.aio.database import Consistency, Database, Transaction
 from dbaccessor.dqlite.protocol.results import Rows
 from dbaccessor.sql.parameters import Parameters
 
+TABLE = "fence"
+
 _CREATE_TABLE = (
     "CREATE TABLE IF NOT EXISTS fence (name TEXT NOT NULL PRIMARY KEY, holder TEXT NOT NULL,"
     " incarnation TEXT NOT NULL, epoch INTEGER NOT NULL, count INTEGER NOT NULL)"
@@ -51,7 +53,7 @@ class FencedDatabase:
     methods raise the errors of Database, and
 
     - Lost if the lease has ended. The worker must stop.
-    - Fenced if a later holder has written its own token, or the database was emptied. Nothing was done.
+    - Fenced if a later holder has written its own token, or the database was emptied or restored. Nothing was done.
     - Missing after `close`. The dependency engine then stops the worker without an error.
     """
 
@@ -144,7 +146,9 @@ class FencedDatabase:
         holding = self._responsibility
         if fence is None:
             self._check_open()  # If `close` was called meanwhile, the deletion is intended: raise Missing instead.
-            raise Fenced(f"the fence for {holding.key} no longer exists: database {self._database.name} was emptied")
+            raise Fenced(
+                f"the fence for {holding.key} no longer exists: database {self._database.name} was emptied or restored"
+            )
         incarnation, token, holder = fence
         if (incarnation, token) != (holding.incarnation, holding.token):
             raise Fenced(f"the fence for {holding.key} has token {token} from controller {holder}, not {holding.token}")

@@ -6,6 +6,7 @@
 |---|---|
 | what the cluster stores about jobs | `store`, `records` and `runs`. Each controller caches it in a `mirror` |
 | the operator's commands | `service` and `commands`. `installation` installs a package after its `trial` |
+| restoring a job's database | `restoring` |
 | running a job | `manager` starts a `worker`, whose `launcher` starts the processes, whose SQL the `broker` runs |
 | what a run needs | its `run_setup`, its `settings`, its `patches`, and its files from `unpacking` in the `cache` |
 | what the operator sees | `overview` and `health`, in the formats of `listing` |

@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
 
 from controller.domain import paused_copy
 from controller.jobs.definition import Definition, hyphenated
-from controller.scheduler import commands, records, runs, settings, store
+from controller.scheduler import commands, records, restoring, runs, settings, store
 from controller.scheduler.listing import JobStatus, RunStatus, SettingStatus, format_time
 from controller.scheduler.manager import JobManager
 from controller.scheduler.records import JobId, Move, Record, RunRequest
 from controller.transactor import run_idempotent
+from controller.unit.job_databases import Restored
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
@@ -120,6 +122,9 @@ class Jobs:
             await run_idempotent(self._database, lambda tx: self._store_settings(tx, name, changes))
             await self._manager.refresh(confirmed=True)
         return settings.describe(name, self._manager.mirror.catalogue, self._manager.charm)
+
+    async def restore(self, file: str, database: str, old_copy: str) -> Restored:
+        return await restoring.restore(self._manager, Path(file), database, Path(old_copy))
 
     def _runs_without_holder(self, jobs: list[JobId]) -> set[str]:
         """Return the ids of the runs that are recorded as running, although no controller holds their job's lease."""

@@ -62,6 +62,7 @@ _AUDITED: Final[dict[str, tuple[Kind, Callable[[_Body], str | None]]]] = {
         Kind.JOB,
         lambda b: f"change {', '.join(b['changes'])} of {_describe_job(b)}" if b.get("changes") else None,
     ),
+    "/jobs/restore": (Kind.JOB, lambda b: f"restore {b['database']} from {Path(b['file']).name}, and pause its job"),
     "/models/add": (Kind.MODEL, lambda b: f"add model {b['name']}"),
     "/models/destroy": (Kind.MODEL, lambda b: f"destroy model {b['model']}"),
     "/controller-config": (Kind.SETTING, lambda b: f"{'set' if b['value'] else 'unset'} {b['key']}"),

@@ -110,6 +110,12 @@ CHANGES = (
         "tests/functional/controller/jobs/test_one_controller.py::test_failed_trial_changes_nothing",
     ),
     Change(
+        "a run continues on a restored database",
+        "controller.scheduler.restoring:_remove_fence",
+        "lambda source: asyncio.sleep(0)",
+        "tests/functional/controller/jobs/test_restoring.py::test_job_that_is_resumed_early_never_writes_across_the_switch",
+    ),
+    Change(
         "a job gets the secret of another job",
         "controller.scheduler.settings:_owners",
         "lambda definitions: {key: dict([owners.popitem()]) for key, owners in original(definitions).items()}",
