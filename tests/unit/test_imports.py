@@ -134,6 +134,7 @@ def test_charm_imports_only_the_file_and_socket_formats_from_lib():
         "controller.unit.hold",
         "controller.unit.planned_stop",
         "controller.unit.database_records",
+        "controller.unit.job_databases",
         "controller.unit.old_storage",
         "dbaccessor.state.identity",
         "dbaccessor.state.reading",
