@@ -96,10 +96,13 @@ void database_load_note_statement(struct exec *exec)
 }
 
 /* Our own client reads and writes on different connections, so SQLite cannot see that its snapshot is outdated.
- * See lib/dbaccessor/client/sync/snapshot.py. */
+ * See lib/dbaccessor/client/sync/snapshot.py. It finds out while it holds the write lock, so no other call counts. */
 static void count_conflict(sqlite3_context *context, int count, sqlite3_value **arguments)
 {
 	(void)count, (void)arguments;
+	if (sqlite3_txn_state(sqlite3_context_db_handle(context), "main") != SQLITE_TXN_WRITE) {
+		return;
+	}
 	pthread_mutex_lock(&mutex);
 	struct database_load *load = load_of(sqlite3_user_data(context));
 	if (load != NULL) {

@@ -120,6 +120,24 @@ def test_refused_writes_count_as_conflicts_by_reason(nodes):
     run(nodes, scenario)
 
 
+def test_only_the_holder_of_the_write_lock_can_report_a_conflict(nodes):
+    report = "SELECT ha_controller_count_conflict()"
+
+    async def scenario(database, writer):
+        reader = await database.connect()
+        await reader.query("SELECT ha_controller_forbid_writes()")
+        for connection in (reader, writer):
+            await connection.query(report)
+        await writer.execute("BEGIN IMMEDIATE")
+        await reader.query(report)
+        assert database.load.snapshot_conflicts == 0
+
+        await writer.query(report)
+        assert database.load.snapshot_conflicts == 1
+
+    run(nodes, scenario)
+
+
 def scrape(address):
     page = (try_request(f"http://{address}:17667/metrics", 30) or b"").decode()
     samples = (sample for family in text_string_to_metric_families(page) for sample in family.samples)
