@@ -44,8 +44,11 @@ class _Entry(NamedTuple):
     sql: str
 
 
-def write(source: Source, file: Path, on_progress: Callable[[str], None]) -> None:
-    """Create `file` as a copy of the database. Raises CannotCopy, sqlite3.Error, and the errors of `source`."""
+def write(source: Source, file: Path, on_progress: Callable[[str], None], release_source: Callable[[], None]) -> None:
+    """Create `file` as a copy of the database. Raises CannotCopy, sqlite3.Error, and the errors of `source`.
+
+    `release_source` is called after the last query, before the indexes are built.
+    """
     entries = [_Entry(*row) for row in source(_SCHEMA, ())]
     tables = [entry for entry in entries if entry.kind == "table" and entry.root_page]
     with closing(sqlite3.connect(file, isolation_level=None)) as target:
@@ -56,11 +59,12 @@ def write(source: Source, file: Path, on_progress: Callable[[str], None]) -> Non
                 on_progress(f"copying the table {table.name}")
                 target.execute(table.sql)
                 _copy_rows(source, target, table.name)
+        _copy_system_tables(source, target, {table.name for table in tables})
+        release_source()
         on_progress("building the indexes")
         for entry in entries:
             if entry.kind == "index":
                 target.execute(entry.sql)
-        _copy_system_tables(source, target, {table.name for table in tables})
         # A CREATE statement would need the virtual table's module, and would create its shadow tables again.
         target.execute("PRAGMA writable_schema = ON")
         pageless_entries = (entry for entry in entries if not entry.root_page)

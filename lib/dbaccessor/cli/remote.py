@@ -80,7 +80,7 @@ def download(client: Client, database: str, file: Path) -> None:
         contextlib.closing(Snapshot(SessionRoute(cluster.client, database, _LIMITS))) as snapshot,
     ):
         try:
-            query_copy.write(functools.partial(_query, snapshot), file, indicator.set)
+            query_copy.write(functools.partial(_query, snapshot), file, indicator.set, snapshot.close)
         except (sqlite3.Error, query_copy.CannotCopy) as error:
             remedy = "run `dbaccessor export` on a member's machine, which copies the database's file"
             raise errors.Refused(f"{database} cannot be exported from here ({error}): {remedy}") from error

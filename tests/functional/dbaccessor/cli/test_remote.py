@@ -98,9 +98,9 @@ def test_export_gives_the_same_file_as_on_a_member(run, alone, laptop, tmp_path)
 def test_export_reads_one_snapshot_and_blocks_no_writer(run, alone, laptop, tmp_path, monkeypatch):
     write = query_copy.write
 
-    def write_during_changes(source, file, _):
+    def write_during_changes(source, file, _, release_source):
         with contextlib.closing(alone.connect(autocommit=True)) as writer:
-            write(source, file, lambda _: writer.execute("INSERT INTO people (name) VALUES ('late')"))
+            write(source, file, lambda _: writer.execute("INSERT INTO people (name) VALUES ('late')"), release_source)
 
     run("export", alone.root / "0", tmp_path / "before")
     monkeypatch.setattr(query_copy, "write", write_during_changes)

@@ -22,7 +22,7 @@ VALUES = ["NULL", "1", "1.0", "-9e999", "'1'", "'a'", "'A'", "x'61'", "x''", "ch
 
 def copy(source, path):
     source.text_factory = decode_text
-    query_copy.write(lambda sql, values: source.execute(sql, values).fetchall(), path, lambda _: None)
+    query_copy.write(lambda sql, values: source.execute(sql, values).fetchall(), path, lambda _: None, lambda: None)
     return closing(sqlite3.connect(path))
 
 
@@ -96,3 +96,22 @@ def test_a_table_that_would_differ_is_refused(tmp_path, script):
 
         with pytest.raises(query_copy.CannotCopy, match="table t"):
             copy(source, tmp_path / "copy")
+
+
+def test_source_is_released_before_the_indexes_are_built(tmp_path):
+    steps = []
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as source:
+        source.executescript(
+            "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a); CREATE INDEX i ON t (a);"
+            " INSERT INTO t (a) VALUES (1), (2); ANALYZE"
+        )
+
+        def release():
+            source.close()  # Any later query raises.
+            steps.append("released")
+
+        query_copy.write(lambda *query: source.execute(*query).fetchall(), tmp_path / "copy", steps.append, release)
+
+    assert steps[-2:] == ["released", "building the indexes"]
+    with closing(sqlite3.connect(tmp_path / "copy")) as target:
+        assert target.execute("SELECT idx, stat FROM sqlite_stat1").fetchall() == [("i", "2 1")]
