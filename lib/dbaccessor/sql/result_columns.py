@@ -10,11 +10,9 @@ from dbaccessor.sql.tokens import Token
 
 # Takes a statement, and returns its column names with NUL between them. Returns NULL if the statement has an error.
 FUNCTION: Final = "ha_controller_columns"
-# With a second argument, the function returns the columns' declared types. The schema's version follows them. Reading
-# sqlite_schema makes SQLite notice what other connections have changed.
-TYPES_QUERY: Final = (
-    f"SELECT {FUNCTION}(?, 1), schema_version, (SELECT 1 FROM sqlite_schema) FROM pragma_schema_version"
-)
+# With a second argument, the function returns the columns' declared types. This query must open no table, so that it
+# uses the connection's cached schema. The previous statement has run with that one, whatever has changed since.
+TYPES_QUERY: Final = f"SELECT {FUNCTION}(?, 1)"
 # A rowid gets the name of the table's INTEGER PRIMARY KEY.
 _ROWID_NAMES: Final = ("ROWID", "_ROWID_", "OID")
 

@@ -153,7 +153,7 @@ class BaseConnection(WireConnection):
                 raise
 
     def can_send_ahead(self, call: Call) -> bool:
-        return self.protocol > 0 and not (call.statement.wants_own_rowid or call.statement.wants_types)
+        return self.protocol > 0 and not call.statement.wants_own_rowid
 
     async def lock_and_send(self, call: Call, sent: Callable[[], None], *, deadline_seconds: float) -> None:
         """Take the write lock, and send the first statement with that request. Call `answer_as_leader` next.
@@ -163,13 +163,17 @@ class BaseConnection(WireConnection):
         self._knows_schema = False
         self.previous_rowid.forget_schema()
         async with self.conversation(deadline_seconds, changes=True):
-            self.sent_ahead = pipeline.LIST_MEMBERS + call.request
-            self.send(pipeline.LOCK + pipeline.LIST_MEMBERS + wire.with_header_flag(call.request, wire.FOLLOWS_LOCK))
+            types_query = pipeline.ask_for_types(call)
+            self.sent_ahead = pipeline.LIST_MEMBERS + call.request + types_query
+            request = wire.with_header_flag(call.request, wire.FOLLOWS_LOCK)
+            self.send(pipeline.LOCK + pipeline.LIST_MEMBERS + request + types_query)
             sent()
             lock_response = await self.receive()
             if isinstance(lock_response, wire.Failure):
                 for _ in range(3 if call.statement.returning else 2):
                     await self.receive()
+                while types_query and isinstance(part := await self.receive(), wire.RowsPart) and not part.done:
+                    pass
                 self.sent_ahead = b""
             self.expect(lock_response, wire.Result, changes=True)
             self._knows_schema = True
@@ -276,8 +280,7 @@ class BaseConnection(WireConnection):
         self.has_settings |= statement.changes_setting
         before: pipeline.Requests = ()
         after = b""
-        needs_stable_schema = statement.has_implicit_columns or statement.wants_types
-        if needs_stable_schema and statement.kind is Kind.READ and not in_transaction:
+        if statement.has_implicit_columns and statement.kind is Kind.READ and not in_transaction:
             before = pipeline.HOLD
             after = pipeline.RELEASE
         elif statement.uses_schema and not (in_transaction and self._knows_schema):

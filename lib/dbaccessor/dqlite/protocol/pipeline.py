@@ -46,6 +46,11 @@ RELEASE: Final = _requests("RELEASE one_schema")[0]
 LIST_MEMBERS: Final = wire.encode(MEMBERS)
 
 
+def ask_for_types(call: Call) -> bytes:
+    """Return the request for the declared types of a statement's columns, or nothing if it does not want them."""
+    return encode_query(result_columns.TYPES_QUERY, (call.sql,)) if call.statement.wants_types else b""
+
+
 async def run_between(
     connection: WireConnection,
     before: Requests,
@@ -66,7 +71,7 @@ async def run_between(
         before = ()
     rowid_query = previous_rowid.query_before(call.statement) if call.statement.wants_own_rowid else b""
     # The types query comes last. If it failed and ended the transaction, a write after it would autocommit.
-    types_query = encode_query(result_columns.TYPES_QUERY, (call.sql,)) if call.statement.wants_types else b""
+    types_query = ask_for_types(call)
     # The node lists the members first, and then runs the query, which fails if the node has stepped down.
     connection.send_statement(
         (b"" if sent is None else LIST_MEMBERS) + b"".join(before) + rowid_query + request + types_query + after

@@ -1,6 +1,7 @@
 """A transaction on the leader sends its first statement together with BEGIN."""
 
 import contextlib
+import sqlite3
 
 import pytest
 
@@ -13,14 +14,16 @@ INSERT = "INSERT INTO t VALUES (1)"
 STATEMENTS = [INSERT, f"{INSERT} RETURNING n", "SELECT * FROM t", "SAVEPOINT first"]
 
 
-@pytest.fixture
-def connect(empty):
+@pytest.fixture(params=[0, sqlite3.PARSE_DECLTYPES], ids=["plain", "with types"])
+def connect(request, empty):
     with contextlib.ExitStack() as stack:
 
         def connect(**options):
-            return stack.enter_context(contextlib.closing(dbaccessor.connect(**empty, **options)))
+            db = dbaccessor.connect(**empty, **options, detect_types=request.param)
+            return stack.enter_context(contextlib.closing(db))
 
-        connect().executescript("CREATE TABLE t (n); DELETE FROM t")
+        # This declared type is too long for one part of a response.
+        connect().executescript(f"CREATE TABLE t (n {'LONG' * 2000}); DELETE FROM t")
         yield connect
 
 

@@ -143,18 +143,21 @@ def test_a_refused_query_leaves_no_old_state_on_its_connection(db, sql):
     assert db.execute("SELECT a FROM t").scalar() == "new"
 
 
-def test_a_plain_read_refreshes_the_schema_in_its_own_round_trip(db, monkeypatch):
+@pytest.mark.parametrize("detect_types", [0, sqlite3.PARSE_DECLTYPES])
+def test_a_plain_read_refreshes_the_schema_in_its_own_round_trip(db, empty, monkeypatch, detect_types):
     shape(db, "a")
+    reader = dbaccessor.connect(**empty, detect_types=detect_types)
     sent = []
     send = SyncConnection.send
     monkeypatch.setattr(SyncConnection, "send", lambda self, data: (sent.append(data), send(self, data)))
 
-    db.execute("SELECT a FROM t")
+    reader.execute("SELECT a FROM t")
 
     assert not [data for data in sent if b"sqlite_schema" in data]
 
 
-def test_each_value_goes_to_the_converter_of_its_own_type(db, empty, monkeypatch):
+@pytest.mark.parametrize("sql", ["SELECT a FROM t", "SELECT *, a FROM t", "SELECT a FROM v"])
+def test_each_value_goes_to_the_converter_of_its_own_type(db, empty, monkeypatch, sql):
     def retype():
         name = next(names)
         db.executescript(f"DROP TABLE IF EXISTS t; CREATE TABLE t (a {name}); INSERT INTO t VALUES ('{name}')")
@@ -163,7 +166,8 @@ def test_each_value_goes_to_the_converter_of_its_own_type(db, empty, monkeypatch
     monkeypatch.setitem(sqlite3.converters, "EURO", lambda data: data == b"EURO")
     monkeypatch.setitem(sqlite3.converters, "YEN", lambda data: data == b"YEN")
     retype()
-    before_each_request(monkeypatch, b"a FROM t", retype)
+    db.execute("CREATE VIEW v AS SELECT a FROM t")
+    before_each_request(monkeypatch, sql.encode(), retype)
     send_requests_separately(monkeypatch)
 
-    assert dbaccessor.connect(**empty, detect_types=sqlite3.PARSE_DECLTYPES).execute("SELECT a FROM t").scalar() is True
+    assert dbaccessor.connect(**empty, detect_types=sqlite3.PARSE_DECLTYPES).execute(sql).scalar() is True

@@ -9,11 +9,8 @@ _MIGRATIONS = "tests/functional/dbaccessor/dbapi/test_migrations.py"
 CHANGES = (
     Change(
         "a migration comes between a result's rows and its types",
-        "dbaccessor.dqlite.protocol.pipeline:run_between",
-        """
-def changed(connection, before, call, after, *more):
-    return original(connection, REFRESH, call, b"", *more)
-""",
+        "dbaccessor.sql.result_columns:TYPES_QUERY",
+        "f'SELECT {FUNCTION}(?, 1), (SELECT 1 FROM sqlite_schema)'",
         f"{_MIGRATIONS}::test_each_value_goes_to_the_converter_of_its_own_type",
     ),
     Change(
