@@ -71,10 +71,17 @@ def plain_name(column: str) -> str:
 
 def find_converter(column: str, declared: str) -> Converter | None:
     """Return the converter for the [type] in a column's name, or else for its declared type. Either may be empty."""
+    for name in _converter_names(column, declared):
+        if name in sqlite3.converters:
+            return sqlite3.converters[name]
+    return None
+
+
+@functools.lru_cache(maxsize=1024)
+def _converter_names(column: str, declared: str) -> tuple[str, str]:
     in_name = _TYPE_IN_NAME.search(column)
     word = _FIRST_WORD.match(declared)
-    names = (in_name[1] if in_name else "", word[0] if word else "")
-    return next((sqlite3.converters[name.upper()] for name in names if name.upper() in sqlite3.converters), None)
+    return in_name[1].upper() if in_name else "", word[0].upper() if word else ""
 
 
 def convert(
@@ -101,13 +108,13 @@ def convert(
 
 
 def row_converter(
-    columns: Sequence[str], converters: Sequence[Converter | None]
+    columns: Sequence[str], converters: Sequence[Converter | None], *, checks_text: bool
 ) -> Callable[[tuple[Any, ...]], tuple[Any, ...]]:
     """Return a faster equivalent of `convert` for the default `text_factory`, which skips the other columns."""
     converted_columns = [(index, converter) for index, converter in enumerate(converters) if converter is not None]
 
     def convert_row(row: tuple[Any, ...]) -> tuple[Any, ...]:
-        if InvalidText in map(type, row):
+        if checks_text and InvalidText in map(type, row):
             return convert(row, columns, converters, str)
         values = list(row)
         for index, converter in converted_columns:

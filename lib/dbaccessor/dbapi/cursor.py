@@ -65,6 +65,7 @@ class Cursor:
 
     _streams = True
     _last_rowid: LastRowid | None = None
+    _shared_result: Result | None = None  # The result of which `_show` has taken a part.
     _rows_iterated = 0  # The number of rows that `_next_row` has returned since the last statement or shortcut.
 
     def __init__(self, connection: _Connection) -> None:
@@ -188,13 +189,16 @@ class Cursor:
         self._check_open()
         self._drop_shortcut()
         # One line, so that an exception cannot leave part of the last result behind.
-        self.description, self.rowcount, self._rows = None, -1, iter(())
+        self.description, self.rowcount, self._rows, self._shared_result = None, -1, iter(()), None
 
-    def _show(self, result: Result) -> None:
-        """Take on the result of a write that has already run."""
-        self._clear()
-        self._set_result(result)
-        self.rowcount = result.rows_affected
+    def _show(self, result: Result, rows: Sequence[tuple[Any, ...]], row_count: int) -> None:
+        """Take on one write's part of a result. The columns and converters are only prepared for its first part."""
+        if result is not self._shared_result:
+            self._clear()
+            self._set_result(result)
+            self._shared_result = result
+        self._rows = iter(rows)
+        self.rowcount = row_count
 
     def _set_result(self, result: Result) -> None:
         rows = result.returned
@@ -210,7 +214,7 @@ class Cursor:
                 self._columns = tuple(map(conversion.plain_name, rows.columns))
         self.description = _describe(self._columns)
         if isinstance(rows, Streamed | LargeRows) and self._streams:
-            self._prepare_conversion(checks_text=False)
+            self._prepare_conversion(checks_text=any(self._converters))  # Otherwise `_stream` checks it.
             self._rows = _stream(rows, self._connection, self._converters)
             return
         try:
@@ -221,8 +225,9 @@ class Cursor:
         self._prepare_conversion(checks_text=not is_valid)
 
     def _prepare_conversion(self, *, checks_text: bool) -> None:
-        is_needed = checks_text or any(self._converters)
-        self._convert_row = conversion.row_converter(self._columns, self._converters) if is_needed else None
+        self._convert_row = None
+        if checks_text or any(self._converters):
+            self._convert_row = conversion.row_converter(self._columns, self._converters, checks_text=checks_text)
 
     def _fetch_list(self, size: int | None) -> list[Any]:
         self._check_open()

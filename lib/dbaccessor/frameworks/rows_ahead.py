@@ -8,12 +8,16 @@ when it comes to that row, so its events, log lines and error messages are the s
 from __future__ import annotations
 
 import collections
+import itertools
 from collections.abc import Sequence
 from typing import Any
 
 from dbaccessor import dbapi
 from dbaccessor.dqlite.protocol.results import Result
 from dbaccessor.dqlite.protocol.series import SeriesResult
+
+# The result that includes one INSERT, that INSERT's returned rows, and its row count.
+type _Step = tuple[Result, Sequence[tuple[Any, ...]], int]
 
 
 class RowsAhead:
@@ -22,7 +26,7 @@ class RowsAhead:
     def __init__(self, statement: str, rows: Sequence[Any]) -> None:
         self._statement = statement
         self._rows = collections.deque(rows)
-        self._results: collections.deque[Result] = collections.deque()
+        self._steps: collections.deque[_Step] = collections.deque()
         self._error: Exception | None = None
 
     def run(self, connection: dbapi.Connection) -> None:
@@ -38,9 +42,17 @@ class RowsAhead:
                 "an event listener has changed an INSERT that had already run with the flush's first row: change the"
                 " objects in before_insert instead, and call rollback()"
             )
-        if not self._results and self._error is not None:
+        if not self._steps and self._error is not None:
             raise self._error
-        cursor._show(self._results.popleft())
+        cursor._show(*self._steps.popleft())
 
     def _note(self, result: Result) -> None:
-        self._results += result.steps() if isinstance(result, SeriesResult) else [result]
+        rows = result.returned.rows
+        if not isinstance(result, SeriesResult):
+            self._steps.append((result, rows, result.rows_affected))
+            return
+        typed_result = result._with_types(result.declared_types)
+        bounds = itertools.pairwise(itertools.accumulate(result.returned_counts, initial=0))
+        self._steps += [
+            (typed_result, rows[start:end], count) for (start, end), count in zip(bounds, result.counts, strict=True)
+        ]

@@ -12,14 +12,14 @@ from __future__ import annotations
 import dataclasses
 import functools
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.calls import Call, encode
-from dbaccessor.dqlite.protocol.results import NO_ROWS, Result, Rowid, Rows, TypedResult
+from dbaccessor.dqlite.protocol.results import NO_ROWS, Result, Rowid, Rows
 from dbaccessor.dqlite.protocol.wire import Value
 from dbaccessor.dqlite.protocol.wire_connection import WireConnection
 from dbaccessor.sql import statements, tokens
@@ -52,13 +52,6 @@ class SeriesResult(Result):
     @property
     def step_count(self) -> int:
         return len(self.counts) + (self.error is not None)
-
-    def steps(self) -> Iterator[TypedResult]:
-        """Yield the result of each successful step, without its rowid."""
-        rows = iter(self.returned.rows)
-        for count, returned_count in zip(self.counts, self.returned_counts, strict=True):
-            returned = Rows(self.returned.columns, tuple(itertools.islice(rows, returned_count)))
-            yield TypedResult(None, count, returned, self.declared_types)
 
 
 NOTHING: Final = SeriesResult(None, 0)
