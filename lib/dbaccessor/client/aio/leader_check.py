@@ -76,8 +76,22 @@ class AsyncLeaderCheck(LeaderCheck[Round]):
 
     async def ask_voters(self, connection: BaseConnection, members: tuple[Member, ...], deadline: float) -> None:
         """Do the part of `confirm` that sends nothing on `connection`. Raises NotReady."""
+        await self._finish_round(self._begin_round(connection), connection, members, deadline)
+
+    async def list_and_ask_voters(self, connection: BaseConnection, deadline: float) -> None:
+        """Ask the voters for their terms while the node lists them, which saves a round trip. Raises NotReady."""
+        round_ = self._begin_round(connection)
+        members = await connection.cluster(deadline_seconds=self.seconds_left(deadline))
+        await self._finish_round(round_, connection, members, deadline)
+
+    def _begin_round(self, connection: BaseConnection) -> Round | None:
         if (round_ := self.start_voter_poll(connection)) is not None:
             round_.begin()
+        return round_
+
+    async def _finish_round(
+        self, round_: Round | None, connection: BaseConnection, members: tuple[Member, ...], deadline: float
+    ) -> None:
         if not await self._is_majority(round_, connection, members):
             await self._ask_followers(connection, voters_among(members), deadline)
 

@@ -82,6 +82,10 @@ class LeaderCheck[P: Poll]:
     async def ask_voters(self, connection: BaseConnection, members: tuple[Member, ...], deadline: float) -> None:
         raise NotImplementedError
 
+    async def list_and_ask_voters(self, connection: BaseConnection, deadline: float) -> None:
+        members = await connection.cluster(deadline_seconds=self.seconds_left(deadline))
+        await self.ask_voters(connection, members, deadline)
+
     def close_poll(self) -> None:
         """Give up on the answers to the latest poll, unless they have been collected."""
 
@@ -142,8 +146,9 @@ class LeaderCheck[P: Poll]:
         """
         try:
             if members is None:
-                members = await connection.cluster(deadline_seconds=self.seconds_left(deadline))
-            await self.ask_voters(connection, members, deadline)
+                await self.list_and_ask_voters(connection, deadline)
+            else:
+                await self.ask_voters(connection, members, deadline)
         except BaseException:
             self._on_round("unconfirmed")
             connection.close()

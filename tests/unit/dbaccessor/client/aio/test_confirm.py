@@ -11,6 +11,7 @@ from dbaccessor.client.aio import voter_poll
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.dqlite.protocol.wire import RequestType
+from dbaccessor.network.raft_terms import TermReport
 from demo import pace
 from fakes.fake_node import END, SILENCE, FakeNode, failure, leader, result, rows
 from fakes.fake_voters import (
@@ -240,6 +241,48 @@ def test_unconfirmed_transaction_that_read_raises_not_ready(read_only: bool):
                 lambda transaction: transaction.query("SELECT n FROM t"), read_only=read_only, deadline_seconds=0.1
             )
         assert "COMMIT" not in node.statements
+
+    hold(play)
+
+
+async def learn_term(rest: list[FakeNode], database: Database) -> None:
+    for other in rest:
+        other.report = lambda: TermReport(1, 7, 1)
+    async with asyncio.timeout(30):
+        while not database._leader_check.known.term:
+            await database.read("SELECT n FROM t")
+
+
+def test_transaction_asks_for_terms_without_waiting_for_the_member_list(monkeypatch: pytest.MonkeyPatch):
+    order: list[object] = []
+    begin = voter_poll.Round.begin
+    monkeypatch.setattr(voter_poll.Round, "begin", lambda round_: order.append("asked") or begin(round_))
+
+    async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
+        await learn_term(rest, database)
+        script = node.script
+        node.script = lambda request: order.append(request.text or request.type) or script(request)
+        order.clear()
+
+        await database.run(lambda transaction: transaction.execute(INSERT))
+
+        steps = [INSERT, "asked", RequestType.CLUSTER]
+        assert [step for step in order if step in steps] == steps
+
+    hold(play)
+
+
+def test_transaction_does_not_commit_if_the_voters_report_a_later_term():
+    async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
+        await learn_term(rest, database)
+        deposed(rest)
+        for other in rest:
+            other.report = lambda: TermReport(2, 1, 2)
+
+        with unconfirmed():
+            await database.run(lambda transaction: transaction.execute(INSERT), deadline_seconds=0.1)
+
+        assert not any("COMMIT" in sql for sql in node.statements)
 
     hold(play)
 
