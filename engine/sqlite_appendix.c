@@ -56,6 +56,21 @@ int dbaccessor_read_database(sqlite3 *db, void *buffer, int size, sqlite3_int64 
 	return code;
 }
 
+/* Return whether the main database's first page had these bytes when this connection last read it. This only looks at
+ * the cache, where the page stays after its transaction has ended. */
+int dbaccessor_cached_header_has(sqlite3 *db, int offset, const void *bytes, int size)
+{
+	PCache *cache = sqlite3BtreePager(db->aDb[0].pBt)->pPCache;
+	sqlite3_pcache_page *entry = sqlite3PcacheFetch(cache, 1, 0);
+	if (entry == 0) {
+		return 0;
+	}
+	PgHdr *page = sqlite3PcacheFetchFinish(cache, 1, entry);
+	int is_equal = memcmp((char *)page->pData + offset, bytes, size) == 0;
+	sqlite3PcacheRelease(page);
+	return is_equal;
+}
+
 /* Within a pre-update hook, return whether SQLite has drawn the new rowid at random, as the largest one is taken. */
 int dbaccessor_has_random_rowid(sqlite3 *db)
 {

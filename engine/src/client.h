@@ -80,7 +80,9 @@ struct client {
 	struct changes changes;
 	enum path path;
 
-	bool has_written_pages; /* In the open transaction. See page_copy.c. */
+	/* These belong to page_copy.c. */
+	bool has_written_pages; /* In the open transaction. */
+	bool is_import;
 
 	struct share share;
 	/* That of the shared write that runs, if it has RETURNING. Without a mark, it stays until the next one. */
@@ -121,7 +123,10 @@ int confinement_set_up(struct client *client, sqlite3 *db);
 
 /* page_copy.c */
 int page_copy_set_up(struct client *client, sqlite3 *db);
-/* Call this before each commit. It sets a refusal if the transaction would store a damaged database. */
+/* Set a refusal and return true if the client has read from a database that is being replaced. That stays so until its
+ * page cache is emptied. */
+bool page_copy_keeps_out(struct client *client);
+/* Call this before each commit. It also sets a refusal if the transaction would store a damaged database. */
 void page_copy_check(struct client *client);
 
 /* read_only.c */

@@ -80,6 +80,10 @@ static int on_open(struct gateway *gateway, struct db *database)
 		sqlite3_close(leader->conn);
 		return code;
 	}
+	if (page_copy_keeps_out(client)) { /* Only a statement that reads the database is refused. */
+		account->refusal = NOT_REFUSED;
+		sqlite3_db_release_memory(leader->conn);
+	}
 	client_reads_add(client);
 	return SQLITE_OK;
 }
@@ -133,6 +137,7 @@ static int run_within_budget(struct raft_io_async_work *work)
 	int64_t earlier_changes = sqlite3_total_changes64(db);
 	int result = has_expected_lock(exec) && refresh_schema(exec) ? client->work(work) : SQLITE_ERROR;
 	budget_suspend();
+	bool is_kept_out = page_copy_keeps_out(client);
 	if (client->work != series_run) { /* A series reports its own changes. */
 		client->unreported_changes += sqlite3_total_changes64(db) - earlier_changes;
 	}
@@ -146,7 +151,7 @@ static int run_within_budget(struct raft_io_async_work *work)
 		}
 		client->has_lost_transaction = relies_on_transaction;
 	}
-	if (budget_is_tight()) {
+	if (is_kept_out || budget_is_tight()) {
 		sqlite3_db_release_memory(db);
 	}
 	budget_leave(client->account);
@@ -236,6 +241,11 @@ static void explain_refusal(struct client *client, int *code, const char **messa
 	case REFUSED_AFTER_ROLLBACK:
 		*code = SQLITE_INTERRUPT;
 		*message = "an earlier error has rolled the transaction back";
+		return;
+	case REFUSED_DURING_REPLACEMENT:
+		*code = SQLITE_INTERRUPT; /* A client repeats the transaction after this code. */
+		/* Clients match the part before the colon, so never reword it. */
+		*message = "the database is being replaced: if its import or restore is no longer running, repeat it";
 		return;
 	case REFUSED_FOR_TRANSACTION:
 		*code = RUNAWAY;

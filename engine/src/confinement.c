@@ -95,6 +95,10 @@ static int authorize(void *data, int action, const char *first, const char *seco
 	if (client->runs_own_sql) {
 		return SQLITE_OK;
 	}
+	/* VACUUM would drop the marker from the header before anything else has looked for it. */
+	if (action == SQLITE_SELECT && page_copy_keeps_out(client)) {
+		return SQLITE_DENY;
+	}
 	struct series *series = client->compiling_series;
 	if ((client->runs_shared_sql || series != NULL) && !only_changes_rows(action, first, second)) {
 		return SQLITE_DENY;

@@ -2,7 +2,10 @@
  * lib/dbaccessor/backup/page_requests.py calls them.
  *
  * A transaction that has written a page only commits if the database passes the check that a node applies to a
- * snapshot. So whatever a client sends, every member can still restart. */
+ * snapshot. So whatever a client sends, every member can still restart.
+ *
+ * While an import replaces a database in several commits, the header has a marker. Every statement that has read such a
+ * header fails, unless its connection is the import's. */
 
 #include <string.h>
 
@@ -13,10 +16,14 @@
 /* SQLite never stores anything in this page. */
 #define LOCK_PAGE ((1 << 30) / PAGE_BYTES + 1)
 #define MAX_READ_PAGES 256
+/* As in lib/dbaccessor/backup/replacement.py. */
+#define MARKER "dbaccessor replacing"
+#define MARKER_OFFSET 72
 
 /* engine/sqlite_appendix.c */
 sqlite3_int64 dbaccessor_database_bytes(sqlite3 *db);
 int dbaccessor_read_database(sqlite3 *db, void *buffer, int size, sqlite3_int64 offset);
+int dbaccessor_cached_header_has(sqlite3 *db, int offset, const void *bytes, int size);
 int dbaccessor_write_pages(sqlite3 *db, sqlite3_int64 first, int count, const unsigned char *content);
 int dbaccessor_truncate_pages(sqlite3 *db, sqlite3_int64 count);
 
@@ -34,12 +41,17 @@ EXPORT int64_t dbaccessor_digest_pages(int64_t digest, int64_t first, int64_t co
 	return digest;
 }
 
+static bool may_use_pages(const struct client *client)
+{
+	return !client->is_confined && strcmp(client->gateway->leader->db->filename, "controller") != 0;
+}
+
 /* Return the function's client, or else set an error and return NULL. */
 static struct client *admit(sqlite3_context *context)
 {
 	struct client *client = sqlite3_user_data(context);
 
-	if (client->is_confined || strcmp(client->gateway->leader->db->filename, "controller") == 0) {
+	if (!may_use_pages(client)) {
 		sqlite3_result_error(context, "this connection may not read or write pages", -1);
 		return NULL;
 	}
@@ -141,8 +153,29 @@ static void finish_pages(sqlite3_context *context, int argument_count, sqlite3_v
 	report(context, code);
 }
 
+/* Let this connection use the database while it is being replaced. Returns whether it may. */
+static void declare_import(sqlite3_context *context, int argument_count, sqlite3_value **arguments)
+{
+	(void)argument_count, (void)arguments;
+	struct client *client = sqlite3_user_data(context);
+
+	client->is_import = may_use_pages(client);
+	sqlite3_result_int(context, client->is_import);
+}
+
+bool page_copy_keeps_out(struct client *client)
+{
+	bool is_kept_out = !client->is_import &&
+			   dbaccessor_cached_header_has(client->db, MARKER_OFFSET, MARKER, sizeof MARKER - 1);
+	if (is_kept_out) {
+		client->account->refusal = REFUSED_DURING_REPLACEMENT;
+	}
+	return is_kept_out;
+}
+
 void page_copy_check(struct client *client)
 {
+	page_copy_keeps_out(client);
 	if (client->has_written_pages && client->account->refusal == NOT_REFUSED) {
 		int code = overlay_check(client->db, python.check_database);
 		/* If the check has run out of memory, the budget has recorded that reason. */
@@ -158,6 +191,7 @@ static const struct {
 	int arguments;
 	void (*call)(sqlite3_context *, int, sqlite3_value **);
 } FUNCTIONS[] = {
+	{ "ha_controller_declare_import", 0, declare_import },
 	{ "ha_controller_read_pages", 2, read_pages },
 	{ "ha_controller_write_pages", 2, write_pages },
 	{ "ha_controller_finish_pages", 1, finish_pages },
@@ -168,6 +202,7 @@ int page_copy_set_up(struct client *client, sqlite3 *db)
 	int code = SQLITE_OK;
 
 	client->has_written_pages = false;
+	client->is_import = false;
 	for (size_t n = 0; n < sizeof FUNCTIONS / sizeof *FUNCTIONS && code == SQLITE_OK; n++) {
 		code = sqlite3_create_function(db, FUNCTIONS[n].name, FUNCTIONS[n].arguments,
 					       SQLITE_UTF8 | SQLITE_DIRECTONLY, client, FUNCTIONS[n].call, NULL, NULL);

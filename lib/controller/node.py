@@ -155,7 +155,7 @@ class Databases:
         return self._worker.is_member
 
     async def replace(self, name: str, source: Source, old_copy: Path) -> None:
-        """Replace a database's content in one step, and save any old content in the SQLite file `old_copy`."""
+        """Replace a database's content, and save any old content in the SQLite file `old_copy`."""
         await importing.Import(self._worker.databases, name, old_copy=old_copy).run(source)
 
     async def until_serving(self) -> Identity:

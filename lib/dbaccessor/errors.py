@@ -114,6 +114,9 @@ _LEADERSHIP_LOST_MESSAGES = frozenset({"nonempty statement tail", "barrier error
 
 # The triggers of `dbaccessor.client.aio.tombstones` store this text, so never reword it.
 DROPPED: Final = "this database was dropped"
+# The leader's error for a database with the marker of `dbaccessor.backup.replacement` begins with this text. It has no
+# code of its own, because clients of 0.11.0 must retry it.
+BEING_REPLACED: Final = "the database is being replaced"
 _TOO_LARGE = (
     "the transaction was rolled back because it is too large to replicate: the limit is 120 MiB of changed pages,"
     " plus 2 MiB for each ms of network-latency-ms above 60, up to 480 MiB, or 2 GiB for a single member; split it"
@@ -154,6 +157,10 @@ _PROTOCOL = range(1001, 1006)
 def is_plain(code: int) -> bool:
     """Return whether the code means that the statement or request itself was invalid."""
     return code in _PROTOCOL or code == RUNAWAY or code & 0xFF in _NOT_EXECUTED_CODES
+
+
+def is_being_replaced(error: DbAccessorError) -> bool:
+    return error.code == INTERRUPT and BEING_REPLACED in str(error)
 
 
 def spoils_connection(code: int) -> bool:

@@ -227,6 +227,7 @@ class Status(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     disk_free_bytes: int | None = None
     nearly_full: Sequence[DatabaseSize] = []  # The fullest database comes first.
     free_pages: Sequence[DatabaseSize] = []  # The database with the most free pages comes first.
+    being_replaced: Sequence[str] = []
     write_locks: Sequence[WriteLock] = []  # The oldest lock comes first.
     history: History = History()
     certificate_expiry: str | None = None

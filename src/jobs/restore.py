@@ -20,7 +20,7 @@ def restore(file: Path, database: str, old_copy: Path) -> Restored:
     except Failure as error:
         if old_copy.exists():
             raise Failure(
-                f"{error}. The database has either its old content or the new, and the old is saved in {old_copy}"
+                f"{error}. The old content is saved in {old_copy}: run the action again, with that file or the same one"
             ) from error
         raise
     return control_client.decoded(response, Restored)

@@ -12,6 +12,7 @@ from controller.api import messages
 from controller.plugins import rollout
 from controller.scheduler import records, runs
 from controller.unit import database_records
+from dbaccessor import errors
 from dbaccessor.client.local_transactions import leader_requests
 from dbaccessor.dqlite.protocol import group
 
@@ -43,7 +44,12 @@ def test_text_that_released_versions_match_is_unchanged(current: str, released: 
 
 
 @pytest.mark.parametrize(
-    ("file", "text"), [("client_transactions.c", leader_requests.TIME_AHEAD), ("client_sql.c", group.VIOLATED)]
+    ("file", "text"),
+    [
+        ("client_transactions.c", leader_requests.TIME_AHEAD),
+        ("client_sql.c", group.VIOLATED),
+        ("client_hooks.c", errors.BEING_REPLACED),
+    ],
 )
 def test_engine_sends_the_text_that_clients_match(file: str, text: str):
     assert f'"{text}' in (ENGINE_SOURCE / file).read_text()

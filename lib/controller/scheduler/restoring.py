@@ -49,7 +49,8 @@ async def restore(manager: JobManager, file: Path, database: str, old_copy: Path
         await run_idempotent(controller, lambda tx: store.change_record(tx, job, Record.pause))
         try:
             await _wait_until_stopped(manager, job)
-            await manager.databases.create(database, provided=require_model)
+            if database not in await manager.databases.names():  # This would wait for an unfinished replacement.
+                await manager.databases.create(database, provided=require_model)
             await manager.databases.replace(database, source, old_copy)
         except errors.DbAccessorError as error:
             # An error that means "try again later" would also tell the operator that nothing was changed.

@@ -3,7 +3,7 @@
 Programs can only open a database that has a row in `namespace_list`, and backups omit content whose incarnation has no
 row (`dbaccessor.client.aio.namespaces`). To add a database, an import therefore reserves the name, loads the content
 under a new incarnation, and inserts the row last. A later import of the same name takes the reservation over and starts
-afresh. A database that exists keeps its row and its incarnation.
+afresh. A dropped database stays sealed until it has its row. A database that exists keeps its row and its incarnation.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.backup import loading
+from dbaccessor.backup import loading, replacement
 from dbaccessor.backup.loading import Source
 from dbaccessor.backup.progress import Progress
 from dbaccessor.client import retry
-from dbaccessor.client.aio import namespaces, reservations, schema
+from dbaccessor.client.aio import namespaces, reservations, schema, tombstones
 from dbaccessor.client.aio.database import Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER, Databases
 
@@ -33,6 +33,7 @@ class Import:
     """One attempt to import the database `name`. Its methods raise DbAccessorError.
 
     The database must be missing or empty. With `old_copy`, it must exist, and its content is saved in that file.
+    `is_resumed` says that `check` has found an unfinished replacement, whose command has saved the content instead.
     """
 
     def __init__(
@@ -42,10 +43,11 @@ class Import:
         self._name = name
         self._old_copy = old_copy
         self._progress = progress
+        self.is_resumed = False
         self._incarnation = _PREFIX + secrets.token_hex(8)
 
     async def check(self) -> str | None:
-        """Return the database's incarnation if it exists. Raises Refused if it may not be loaded. Changes nothing."""
+        """Return the database's incarnation if it exists. Raises Refused if it may not be loaded."""
         is_empty = await loading.is_empty(self._databases.connector, self._name)
         incarnation = await self._run(CONTROLLER, self._listed_incarnation, read_only=True)
         if incarnation is None and self._old_copy is not None:
@@ -55,7 +57,13 @@ class Import:
             )
         if incarnation is None:
             await self._run(self._name, self._read_content, read_only=True)
-        elif not is_empty and self._old_copy is None:
+            return None
+        self.is_resumed = await self._databases.is_being_replaced(self._name)
+        if self.is_resumed and self._old_copy is None:
+            raise errors.Refused(replacement.unfinished(self._name))
+        if not self.is_resumed:
+            await self._databases.finish_creation(self._name)
+        if not is_empty and self._old_copy is None:
             raise self._exists("an earlier import has completed" if incarnation.startswith(_PREFIX) else "")
         return incarnation
 
@@ -71,7 +79,6 @@ class Import:
             sql = "UPDATE namespace_list SET complete = '' WHERE namespace = ? AND incarnation = ?"
             await tx.execute(sql, (self._name, incarnation))
 
-        await self._databases.finish_creation(self._name)
         await self._run(CONTROLLER, forget_patches)  # This process may be killed before the second call.
         connector = self._databases.connector
         load = loading.Load(connector, self._name, incarnation, old_copy=self._old_copy, progress=self._progress)
@@ -95,6 +102,7 @@ class Import:
             await self._run(CONTROLLER, self._publish)
 
         await _undoing(add(), lambda: self._databases.cancel_import(self._name, self._incarnation))
+        await self._databases.finish_creation(self._name, deadline_seconds=_STEP_SECONDS)  # This removes a seal.
 
     async def _reserve(self, tx: Transaction) -> None:
         await self._require_unlisted(tx)
@@ -102,6 +110,7 @@ class Import:
 
     async def _empty(self) -> None:
         """Replace whatever an earlier import or a deletion has left with an empty database of this incarnation."""
+        is_dropped = self._name in await self._run(CONTROLLER, tombstones.names, read_only=True)
         while True:  # Another round is only needed if a superseded import has just done the same.
             previous = await self._run(self._name, self._read_content, read_only=True)
             # The name is still reserved after that read, so the content is not a published database's.
@@ -110,9 +119,12 @@ class Import:
             async def replace(tx: Transaction, previous: str = previous) -> bool:
                 if await self._read_content(tx) not in (previous, self._incarnation):
                     return False
-                await schema.empty(tx)
-                await tx.execute(namespaces.CREATE_FENCE)
-                await tx.execute(f"INSERT INTO {namespaces.FENCE} VALUES (?)", (self._incarnation,))
+                if is_dropped:
+                    await tombstones.seal(tx, self._incarnation)
+                else:
+                    await schema.empty(tx)
+                    await tx.execute(namespaces.CREATE_FENCE)
+                    await tx.execute(f"INSERT INTO {namespaces.FENCE} VALUES (?)", (self._incarnation,))
                 await schema.apply(tx, (), own_version=0, lowest_version=0)  # A backup expects these tables too.
                 return True
 

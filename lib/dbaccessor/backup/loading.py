@@ -6,6 +6,9 @@ and pass the leader's own check. It also stores a new random *token*, from which
 An empty database can load a file of any size, because most pages are *staged* first. Each step appends them at their
 final numbers, as leaves of the free list, whose content SQLite ignores. So the database remains valid and empty, and
 snapshots, replicas and backups need no special case. The last transaction only writes the pages that were in use.
+
+If a database has content, and the file does not fit in a transaction, the old content is saved and the database is
+emptied first. From that commit until the switch, it has the marker of `replacement`, which keeps programs waiting.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, page_file, reindexing, sqlite_files, sqlite_header, work_folder
+from dbaccessor.backup import archive, page_file, reindexing, replacement, sqlite_files, sqlite_header, work_folder
 from dbaccessor.backup.archive import PAGE_BYTES, BadArchive, Manifest
 from dbaccessor.backup.page_file import Identity, PageFile
 from dbaccessor.backup.page_requests import REQUEST_PAGES, Target
@@ -102,12 +105,21 @@ async def require_support(connector: Connector) -> None:
 
 async def is_empty(connector: Connector, name: str) -> bool:
     """Return whether the database is empty. Raises Refused if the leader cannot load pages."""
+    return await _read(connector, name, Target.is_empty)
+
+
+async def measure(connector: Connector, name: str) -> int:
+    """Return the database's size in bytes, including staged pages. This also works while it is being replaced."""
+    return await _read(connector, name, Target.count_pages) * PAGE_BYTES
+
+
+async def _read[T](connector: Connector, name: str, read: Callable[[Target], Awaitable[T]]) -> T:
     deadline = asyncio.get_running_loop().time() + _RETRY_SECONDS
 
-    async def attempt() -> bool:
+    async def attempt() -> T:
         with contextlib.closing(Target(connector, name)) as target:
             await target.connect()
-            return await target.is_empty()
+            return await read(target)
 
     return await retry.Retries(deadline, retry_on=_RETRYABLE).run(attempt)
 
@@ -128,6 +140,7 @@ class Load:
         old_copy: Path | None = None,
         progress: Progress | None = None,
     ) -> None:
+        self._connector = connector
         self._target = Target(connector, name)
         self._name = name
         self._incarnation = incarnation
@@ -135,12 +148,21 @@ class Load:
         self._progress = progress or Progress()
         self._tokens: list[int] = []  # Those that the database has had during this load, the present one last.
         self._has_staged_pages = False
+        self._needs_marker = False
 
     async def run(self, source: Source) -> None:
         with contextlib.closing(self._target):
-            may_stage = await self._transact(self._target.is_empty)
-            if may_stage and await source.call(PageFile.count_pages) > STEP_PAGES:
+            page_count = await source.call(PageFile.count_pages)
+            is_empty = await self._transact(self._target.is_empty)
+            max_bytes = _USABLE_SHARE * await self._transact(self._target.read_transaction_limit)
+            if is_empty and page_count > STEP_PAGES:
+                self._needs_marker = replacement.is_marked(await self._transact(self._read_first_page))
                 await self._stage_and_switch(source)
+            elif self._old_copy is not None and page_count * PAGE_BYTES > max_bytes:
+                self._progress.set("checking the members' versions")
+                await replacement.require_support(self._connector)
+                self._needs_marker = True
+                await self._stage_and_switch(source, self._old_copy)
             else:
                 await self._replace(source, self._old_copy)
 
@@ -148,8 +170,13 @@ class Load:
         """Free the pages that a failed `run` has staged. Raises Refused if the database is no longer empty."""
         if self._has_staged_pages:
             with contextlib.closing(self._target):
-                async with open_source(PageFile.empty) as empty:
-                    await self._replace(empty)
+                await self._empty()
+
+    async def _empty(self, old_copy: Path | None = None) -> int:
+        """Leave only our internal tables, without free pages. Return the page count."""
+        async with open_source(functools.partial(PageFile.empty, is_marked=self._needs_marker)) as empty:
+            await self._replace(empty, old_copy)
+            return await empty.call(PageFile.count_pages)
 
     async def _replace(self, source: Source, old_copy: Path | None = None) -> None:
         """Replace all pages in one transaction."""
@@ -159,18 +186,15 @@ class Load:
             if old_copy is None:
                 await self._require_empty()
             page_count = await source.call(PageFile.adopt, await self._read_identity(token))
-            await self._require_room(page_count)
             if old_copy is not None and not await self._target.is_empty():
                 await self._save(old_copy)
             await self._switch(source, page_file.split(range(1, page_count + 1), STEP_PAGES))
 
         await self._transact_once(replace, token)
 
-    async def _stage_and_switch(self, source: Source) -> None:
-        # An empty database may have any number of free pages, for example those of an interrupted import.
-        async with open_source(PageFile.empty) as empty:
-            await self._replace(empty)
-            used_pages = await empty.call(PageFile.count_pages)
+    async def _stage_and_switch(self, source: Source, old_copy: Path | None = None) -> None:
+        # Even an empty database may have any number of free pages, for example those of an interrupted import.
+        used_pages = await self._empty(old_copy)
         self._has_staged_pages = True
         token = secrets.randbits(63)
         # Later marks are lost, but while the database is empty, their transactions have changed no rows.
@@ -200,7 +224,7 @@ class Load:
         if page_count < pages.start - 1:
             raise self._outdated_leader()
         if page_count < pages[-1]:
-            first_page, trunk = sqlite_header.add_free_pages(await self._target.read(range(1, 2)), pages)
+            first_page, trunk = sqlite_header.add_free_pages(await self._read_first_page(), pages)
             await self._target.write(pages.start, trunk + content[PAGE_BYTES:])
             await self._target.write(1, first_page)
 
@@ -218,6 +242,8 @@ class Load:
 
     async def _save(self, path: Path) -> None:
         """Write the database to a file. It has every commit, because this transaction holds the write lock."""
+        # An earlier attempt may have committed elsewhere, and its file must not be overwritten with older content.
+        await self._target.confirm_leader()
         page_count = await self._target.count_pages()
         try:
             path.parent.mkdir(mode=0o700, exist_ok=True)
@@ -234,6 +260,9 @@ class Load:
         except OSError as error:
             raise errors.Refused(f"the old content of {self._name} cannot be saved in {path}: {error}") from error
 
+    async def _read_first_page(self) -> bytes:
+        return await self._target.read(range(1, 2))
+
     async def _read_identity(self, token: int) -> Identity:
         assert self._incarnation is not None
         return Identity(self._incarnation, token, await self._target.dump_marks())
@@ -243,16 +272,6 @@ class Load:
             raise errors.Refused(
                 f"a program has written to the database {self._name}, so it was not replaced: stop that program, and"
                 " add --replace"
-            )
-
-    async def _require_room(self, page_count: int) -> None:
-        max_bytes = int(_USABLE_SHARE * await self._target.read_transaction_limit())
-        if (size := page_count * PAGE_BYTES) > max_bytes:
-            option = f"--database {self._name}"
-            raise errors.Refused(
-                f"the new content of {self._name} has {size / 2**20:.0f} MiB, but a replacement is one transaction,"
-                f" which allows {max_bytes >> 20} MiB: stop the database's programs, save it with `dbaccessor export"
-                f" {option}`, run `dbaccessor drop-database`, and import the file again"
             )
 
     def _outdated_leader(self) -> errors.NotReady:

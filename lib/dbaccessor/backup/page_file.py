@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, member_sqlite, sqlite_header
+from dbaccessor.backup import archive, member_sqlite, replacement, sqlite_header
 from dbaccessor.backup.archive import PAGE_BYTES
 from dbaccessor.client.aio.namespaces import CREATE_FENCE
 from dbaccessor.client.aio.schema import LEDGER_TABLES
@@ -42,10 +42,12 @@ class Identity:
 class PageFile:
     """A private file that has passed `archive.check_database`, and may be deleted once it is open.
 
-    Use it from a single thread, and close it. It raises Refused if a running cluster cannot load the file.
+    Use it from a single thread, and close it. It raises Refused if a running cluster cannot load the file. With
+    `is_marked`, its first page has the marker of an unfinished `replacement`.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, is_marked: bool = False) -> None:
+        self._is_marked = is_marked
         with _reading(), contextlib.ExitStack() as resources:
             if path.stat().st_size:
                 sqlite_header.adapt(path)
@@ -59,11 +61,11 @@ class PageFile:
             self._resources = resources.pop_all()
 
     @classmethod
-    def empty(cls) -> PageFile:
+    def empty(cls, *, is_marked: bool = False) -> PageFile:
         """Return a database that has only our internal tables."""
         with _reading(), archive.scratch_folder() as folder:
             (path := Path(folder, "empty.sqlite")).touch()
-            return cls(path)
+            return cls(path, is_marked=is_marked)
 
     def close(self) -> None:
         self._resources.close()
@@ -117,7 +119,9 @@ class PageFile:
         """Return these pages as a node stores them. Pages are numbered from 1."""
         with _reading():
             content = os.pread(self._descriptor, len(pages) * PAGE_BYTES, (pages.start - 1) * PAGE_BYTES)
-        return sqlite_header.in_wal_mode(content) if pages.start == 1 else content
+        if pages.start != 1:
+            return content
+        return replacement.with_marker(sqlite_header.in_wal_mode(content), self._is_marked)
 
     def digest(self) -> int:
         """Return the digest that the leader computes if it has the same pages."""

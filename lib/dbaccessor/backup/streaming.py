@@ -10,7 +10,7 @@ import secrets
 import shutil
 import sqlite3
 import tempfile
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import IO
@@ -18,7 +18,7 @@ from typing import IO
 import msgspec
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, compaction, live_data, log_content, new_file
+from dbaccessor.backup import archive, compaction, live_data, log_content, new_file, replacement
 from dbaccessor.backup.archive import BadArchive, Entry, Manifest
 from dbaccessor.backup.log_content import Content
 from dbaccessor.backup.progress import Progress
@@ -56,7 +56,7 @@ async def stream(
         with _refusing_damage("the cluster's data"):
             paths = await asyncio.to_thread(live_data.databases, content.databases, listed)
         wanted = wanted or tuple(paths)
-        _check_names(wanted, paths)
+        _check_databases(wanted, paths)
         entries: list[Entry] = []
         for name in wanted:
             path = paths[name] or folder / "empty"
@@ -80,10 +80,12 @@ async def stream(
         yield archive.ending(completed)
 
 
-def _check_names(wanted: Sequence[str], existing: Collection[str]) -> None:
+def _check_databases(wanted: Sequence[str], existing: Mapping[str, Path | None]) -> None:
     for name in wanted:
         if name not in existing:
             raise errors.NoDatabase(f"there is no database {name}; available databases: {', '.join(existing)}")
+        if (path := existing[name]) is not None and replacement.is_file_marked(path):
+            raise errors.NotReady(replacement.unfinished(name))
         if not statements.is_database_name(name):
             raise errors.Refused(
                 f"database {name!r} cannot be backed up because its name is invalid: use the client that created it to"

@@ -13,6 +13,7 @@ from typing import Final, Literal
 import msgspec
 
 from dbaccessor import errors
+from dbaccessor.backup import loading, replacement
 from dbaccessor.backup.recover import force_new_cluster
 from dbaccessor.cli import backups, interrupts, table
 from dbaccessor.client import retry
@@ -29,7 +30,7 @@ _LEADER_SECONDS: Final = 10.0
 _DROP_SECONDS: Final = 300.0
 _IS_EMPTIED: Final = f"SELECT {tombstones.IS_SEALED} OR NOT EXISTS (SELECT 1 FROM sqlite_schema)"
 
-type _State = Literal["ready", "unfinished import", "unfinished drop"]
+type _State = Literal["ready", "unfinished import", "unfinished replacement", "unfinished drop"]
 
 
 class _Entry(msgspec.Struct, frozen=True, rename="kebab"):
@@ -46,6 +47,9 @@ def show(directory: Path, *, as_json: bool) -> None:
         return
     rows = [(entry.name, _format(entry.size_bytes), _format(entry.free_bytes), entry.state) for entry in entries]
     standard_output.print_lines(table.columns(("DATABASE", "SIZE", "FREE", "STATE"), rows))
+    for entry in entries:
+        if entry.state == "unfinished replacement":
+            standard_output.print_line(replacement.unfinished(entry.name))
 
 
 def create(directory: Path, name: str) -> str:
@@ -83,6 +87,8 @@ def drop(directory: Path, name: str, *, is_confirmed: bool) -> str:
     entry = _run(directory, find)
     if entry.state == "unfinished import":
         raise errors.Refused(reservations.unfinished(name))
+    if entry.state == "unfinished replacement":
+        raise errors.Refused(replacement.unfinished(name))
     if not is_confirmed and not standard_output.confirm(
         f"drop the database {name} ({_format(entry.size_bytes)}) on every member?"
     ):
@@ -112,7 +118,9 @@ async def _list_entries(databases: Databases) -> list[_Entry]:
     entries = []
     for name, state in sorted((await databases.unlisted(CONTROLLER).run(_read_states, read_only=True)).items()):
         database = databases.unlisted(name)
-        if state != "unfinished drop" or not await database.scalar(_IS_EMPTIED):
+        if state == "ready" and await databases.is_being_replaced(name):
+            entries.append(_Entry(name, "unfinished replacement", await loading.measure(databases.connector, name), 0))
+        elif state != "unfinished drop" or not await database.scalar(_IS_EMPTIED):
             size_bytes, free_bytes = await database.one(SELECT_SIZE)
             if state == "unfinished import":  # Its pages count as free until it completes.
                 size_bytes, free_bytes = size_bytes + free_bytes, 0

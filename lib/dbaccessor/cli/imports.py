@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.backup import file_kinds, importing, loading, pipes, progress, sqlite_files, work_folder
+from dbaccessor.backup import file_kinds, importing, loading, pipes, progress, replacement, sqlite_files, work_folder
 from dbaccessor.backup.page_file import PageFile
 from dbaccessor.backup.progress import Progress
 from dbaccessor.backup.recover import force_new_cluster
@@ -62,7 +62,11 @@ def cancel(directory: Path, database: str) -> str:
 
     async def cancel_import() -> bool:
         with _open_databases(backups.make_connector(directory)) as databases:
-            return await databases.cancel_import(database)
+            if await databases.cancel_import(database):
+                return True
+            if database in await databases.names() and await databases.is_being_replaced(database):
+                raise errors.Refused(replacement.unfinished(database))
+            return False
 
     if not asyncio.run(cancel_import()):
         raise errors.Refused(f"there is no unfinished import of the database {database}, so nothing was changed")
@@ -87,18 +91,21 @@ def _import_online(directory: Path, file: Path, database: str, *, replace: bool)
 
     def advise() -> str:
         if old_copy.exists():
-            return f"{database} has either its old content or the new, and the old content is saved in {old_copy}"
+            return (
+                f"the old content is saved in {old_copy}; if `dbaccessor databases` lists an unfinished replacement,"
+                f" the programs of {database} wait until you repeat the command with either file"
+            )
         return f"to import {database}, repeat the command, which is safe even if the import has completed"
 
     interrupts.describe(advise)
     try:
         with interrupts.including_sigterm(), progress.on_terminal("waiting for the leader") as indicator:
-            asyncio.run(_load(directory, file, database, old_copy if replace else None, indicator))
+            is_resumed = asyncio.run(_load(directory, file, database, old_copy if replace else None, indicator))
     except (*errors.LATER, errors.Indefinite) as error:
         raise errors.NotReady(f"the import of {database} did not finish: {error}; {advise()}") from error
     except errors.Refused as error:
         if old_copy.exists():
-            raise errors.Refused(f"{error}; the old content is saved in {old_copy}") from error
+            raise errors.Refused(f"{error}; {advise()}") from error
         raise
     if old_copy.exists():
         options = f"--database {database} --replace"
@@ -106,10 +113,17 @@ def _import_online(directory: Path, file: Path, database: str, *, replace: bool)
             f"replaced the database {database} with {file}",
             f"its old content is saved in {old_copy}: to go back, import that file with {options}; otherwise delete it",
         ]
+    if is_resumed:
+        return [
+            f"replaced the database {database} with {file}",
+            f"the interrupted command has saved its old content in {_REPLACED}/, in the state directory that it used",
+        ]
     return [f"added {file} to the running cluster as the database {database}"]
 
 
-async def _load(directory: Path, file: Path, database: str, old_copy: Path | None, indicator: Progress) -> None:
+async def _load(directory: Path, file: Path, database: str, old_copy: Path | None, indicator: Progress) -> bool:
+    """Import the file. Return whether this has finished an interrupted replacement."""
+
     def open_file() -> PageFile:
         # Delete the directory while the file is open, so that nothing is left behind if the process is killed later.
         with work_folder.inside(directory) as folder:
@@ -127,6 +141,7 @@ async def _load(directory: Path, file: Path, database: str, old_copy: Path | Non
         indicator.set("checking the file")
         async with loading.open_source(open_file) as source:
             await attempt.run(source)
+    return attempt.is_resumed
 
 
 @contextlib.contextmanager

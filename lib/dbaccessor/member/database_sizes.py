@@ -1,7 +1,8 @@
 """Measures how full each database is, for the metrics and the status.
 
 Only the leader can open a database, so only the leader measures. It reports to the other members which databases are
-nearly full and which have many free pages, so that every member can warn, and the warning survives a change of leader.
+nearly full, which have many free pages and which are being replaced, so that every member can warn, and the warning
+survives a change of leader.
 """
 
 from __future__ import annotations
@@ -64,6 +65,7 @@ class DatabaseSizes:
         self.known: dict[str, DatabaseSize] = {}
         self.nearly_full: tuple[DatabaseSize, ...] = ()
         self.free_pages: tuple[DatabaseSize, ...] = ()
+        self.being_replaced: tuple[str, ...] = ()
         # The commit index at each database's last measurement. The database that has waited longest comes first.
         self._measured_at: dict[str, int | None] = {}
 
@@ -85,6 +87,7 @@ class DatabaseSizes:
             view = self.cluster_view()
             if view.leader_answer is not None:
                 self._measured_at.clear()
+                self.being_replaced = view.leader_answer.being_replaced
                 reported_sizes = (*view.leader_answer.nearly_full, *view.leader_answer.free_pages)
                 self._update_sizes({size.name: size for size in reported_sizes})
             elif view.leading and loop.time() >= next_round_at:
@@ -95,6 +98,7 @@ class DatabaseSizes:
         """Measure the next batch of databases. Send no query if nothing was committed since all were measured."""
         index = self.commit_index()
         sizes = dict(self.known)
+        being_replaced = set(self.being_replaced)
         if index is None or set(self._measured_at.values()) != {index}:
             await self._list_databases()
             for name in self._choose(index):
@@ -104,8 +108,13 @@ class DatabaseSizes:
                 try:
                     sizes[name] = await self.measure(name)
                     self._measured_at[name] = index
+                    being_replaced.discard(name)
                 except errors.DbAccessorError as error:
                     log.debug("cannot measure the size of database %s: %s", name, error)
+                    if errors.is_being_replaced(error):
+                        being_replaced.add(name)
+                        sizes.pop(name, None)
+        self.being_replaced = tuple(sorted(being_replaced & self.names))
         limits = self._limits()  # A limit can change without a commit.
         self._update_sizes(
             {

@@ -134,6 +134,7 @@ class Monitor:
             workers=self.workers(),
             nearly_full=self.database_sizes.nearly_full,
             free_pages=self.database_sizes.free_pages,
+            being_replaced=self.database_sizes.being_replaced,
             history_since=self.history.status.since,
             can_shrink=running,
             copied=self._is_copy(),

@@ -156,6 +156,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `had_leader`: true if the node has had a leader within the last ten seconds.
     - `nearly_full`: the databases that are close to their limits (`dbaccessor.member.database_sizes`).
     - `free_pages`: the databases with the most free pages.
+    - `being_replaced`: the databases whose programs wait for an import (`dbaccessor.backup.replacement`).
     - `stored_index`: the last index on the node's disk at this moment, or 0 (`dbaccessor.member.history.recorder`).
     - `history_since`: the oldest time in the member's data history, or "".
     - `version`: the release (`dbaccessor.network.peer_version`).
@@ -193,6 +194,7 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     workers: Workers = Workers()
     nearly_full: tuple[DatabaseSize, ...] = ()
     free_pages: tuple[DatabaseSize, ...] = ()
+    being_replaced: tuple[str, ...] = ()
     stored_index: int = 0
     history_since: str = ""
     can_shrink: bool = False

@@ -9,9 +9,9 @@ OLDEST: Final = "0.11.0"
 REMEDY: Final = "stop all members, upgrade them, and start them again"
 
 
-def is_supported(version: str) -> bool:
+def is_supported(version: str, oldest: str = OLDEST) -> bool:
     """Return whether a process that reports this version may work with this one. An old one may report ""."""
-    return _numbers(version) >= _numbers(OLDEST)
+    return _numbers(version) >= _numbers(oldest)
 
 
 def too_old(version: str) -> str:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from dbaccessor.backup import archive, importing, loading, sqlite_files
+from dbaccessor.backup.page_requests import Target
 
 ITEMS = """
 PRAGMA user_version = 7;
@@ -43,7 +44,15 @@ async def add(databases, file, name="new", *, old_copy=None, is_killed=False):
 async def wait_for_commits(databases, name):
     """A write waits for the commit that was on its way."""
     for database in ("controller", name):
-        await databases.unlisted(database).run(lambda tx: tx.query("SELECT 1"))
+        with contextlib.closing(Target(databases.connector, database)) as target:
+            await target.connect()
+            await target._execute("BEGIN IMMEDIATE")
+            await target._execute("ROLLBACK")
+
+
+def lower_transaction_limit(patch):
+    """Make a replacement with 1,000 items too large for one transaction."""
+    patch.setattr(Target, "read_transaction_limit", lambda _: asyncio.sleep(0, 1 << 20))
 
 
 def after_first_step(patch, action):

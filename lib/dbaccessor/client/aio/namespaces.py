@@ -190,11 +190,15 @@ class Databases:
             if not rows.rows:
                 raise errors.NotReady(f"{name} was deleted concurrently")
             incarnation, complete = rows.one()
+            if not complete and await self.is_being_replaced(name, deadline_seconds=retry.left(deadline)):
+                return  # A member must become ready even if nobody finishes that.
             stored_id = ""
             try:
                 stored_id = await self._stored_incarnation(name, deadline)
                 if not stored_id or (stored_id != incarnation and complete == CREATING):
                     await self._build(name, incarnation, (), 0, deadline)
+                elif stored_id == incarnation and not complete and await self._is_sealed(name, deadline):
+                    await self._build(name, incarnation, (), 0, deadline)  # An import has just listed it.
             except errors.Refused as error:
                 if stored_id:  # No program may start on that content.
                     problem = f"{name} still has the content of a deleted database or an unfinished import"
@@ -202,6 +206,23 @@ class Databases:
                 raise
             finally:
                 self._close_unlisted(name)
+
+    async def is_being_replaced(self, name: str, *, deadline_seconds: float = 30) -> bool:
+        """Return whether the leader refuses this database's statements (`dbaccessor.backup.replacement`)."""
+        deadline = asyncio.get_running_loop().time() + deadline_seconds
+
+        async def attempt() -> bool:
+            with contextlib.closing(await self.connector.to_leader(deadline=deadline)) as connection:
+                await connection.open_database(name, deadline_seconds=retry.left(deadline))
+                try:
+                    await connection.query("PRAGMA user_version", deadline_seconds=retry.left(deadline))
+                except errors.NotReady as error:
+                    if errors.is_being_replaced(error):
+                        return True
+                    raise
+            return False
+
+        return await retry.Retries(deadline).run(attempt)
 
     async def _build(
         self, name: str, incarnation: str, patches: Sequence[Patch], lowest_version: int, deadline: float
@@ -222,6 +243,7 @@ class Databases:
             ) -> tuple[Patch, ...] | None:
                 if await read_incarnation(tx) not in (stored_id, incarnation):
                     return None  # Another caller has changed the incarnation, so check again.
+                await tombstones.unseal(tx)
                 await tx.execute(CREATE_FENCE)
                 await tx.execute(f"INSERT INTO {FENCE} VALUES (?) ON CONFLICT DO NOTHING", (incarnation,))
                 return await schema.apply(tx, part, own_version=self._version, lowest_version=lowest_version)
@@ -346,6 +368,10 @@ class Databases:
     async def _stored_incarnation(self, name: str, deadline: float) -> str:
         return await self.unlisted(name).run(read_incarnation, read_only=True, deadline_seconds=retry.left(deadline))
 
+    async def _is_sealed(self, name: str, deadline: float) -> bool:
+        database = self.unlisted(name)
+        return await database.run(tombstones.is_sealed, read_only=True, deadline_seconds=retry.left(deadline))
+
     async def _clear_unlisted(self, name: str, deadline: float) -> None:
         """Delete content that has no row in `namespace_list`.
 
@@ -366,10 +392,7 @@ class Databases:
 
         async def clear(tx: Transaction) -> None:
             if await read_incarnation(tx) == incarnation and (incarnation or not await has_user_objects(tx)):
-                if not seals:
-                    await schema.empty(tx)
-                elif not await tombstones.is_sealed(tx):
-                    await tombstones.seal(tx)
+                await (tombstones.seal(tx) if seals else schema.empty(tx))
 
         await _run_idempotent(self.unlisted(name), clear, deadline, foreign_keys=False)
 

@@ -2,7 +2,8 @@
 
 A *tombstone* in the controller database stops programs from creating it again. A *seal* in the emptied database stops
 the connections that are already open: every commit inserts a mark (`dbaccessor.sql.marks`), and a trigger rejects that.
-The seal has an incarnation that no row of `namespace_list` has, so the next creation or import removes it.
+The seal has an incarnation that no row of `namespace_list` has, so the next creation removes it. An import keeps it
+until the database is listed.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from dbaccessor.sql.internal_tables import CREATE_FENCE, FENCE, MARKS
 
 TABLE: Final = "namespace_dropped"
 _SEAL: Final = "schema_dropped"
-IS_SEALED: Final = f"EXISTS (SELECT 1 FROM sqlite_schema WHERE name = '{_SEAL}' AND tbl_name = '{MARKS}')"
+IS_SEAL: Final = f"name = '{_SEAL}' AND tbl_name = '{MARKS}'"
+IS_SEALED: Final = f"EXISTS (SELECT 1 FROM sqlite_schema WHERE {IS_SEAL})"
 
 
 async def names(tx: Transaction) -> list[str]:
@@ -43,17 +45,22 @@ async def is_sealed(tx: Transaction) -> bool:
     return bool((await tx.query(f"SELECT {IS_SEALED}")).scalar())
 
 
-async def seal(tx: Transaction) -> None:
+async def seal(tx: Transaction, incarnation: str | None = None) -> None:
     """Empty the database, and reject every commit after this one. Run the transaction with `foreign_keys=False`."""
     # Without its marks, a client would commit without inserting one.
     await schema.empty(tx, kept_table=MARKS)
     await tx.execute(CREATE_FENCE)
-    await tx.execute(f"INSERT INTO {FENCE} VALUES (?)", (f"dropped-{secrets.token_hex(8)}",))
+    await tx.execute(f"INSERT INTO {FENCE} VALUES (?)", (incarnation or f"dropped-{secrets.token_hex(8)}",))
     own_mark = (await tx.query(f"SELECT max(mark_number) + 1 FROM {MARKS}")).scalar()
     await tx.execute(
         f"CREATE TRIGGER {_SEAL} BEFORE INSERT ON {MARKS} WHEN new.mark_number > {own_mark:d}"
         f" BEGIN SELECT RAISE(ABORT, '{errors.DROPPED}'); END"
     )
+
+
+async def unseal(tx: Transaction) -> None:
+    if await is_sealed(tx):
+        await tx.execute(f"DROP TRIGGER {_SEAL}")
 
 
 async def explain_absence(tx: Transaction, name: str) -> errors.NoDatabase:

@@ -45,7 +45,7 @@ async def attempt(route: Route[Any], database: str, deadline: float) -> None:
 def _explain_size(database: str) -> str:
     return (
         f"VACUUM changed nothing, because the live data of {database} is too large to replicate in one transaction. To"
-        f" get the space back, stop its writers, and run `dbaccessor export DIRECTORY FILE --database {database}`,"
-        f" `dbaccessor drop-database DIRECTORY {database}` and `dbaccessor import DIRECTORY FILE --database"
-        f" {database}`. Under the charm, copy an application's database with the restore-database action instead"
+        f" get the space back, stop its writers, and run `dbaccessor export DIRECTORY FILE --database {database}` and"
+        f" `dbaccessor import DIRECTORY FILE --database {database} --replace`. Under the charm, copy an application's"
+        " database with the restore-database action"
     )

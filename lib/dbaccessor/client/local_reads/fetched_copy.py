@@ -61,6 +61,7 @@ async def _fetch_if_cluster_is_small(route: SessionRoute, path: Path, deadline: 
         is_too_large = is_small and await _measure_bytes(route, leader, deadline) > MAX_BYTES
         if is_small and not is_too_large:
             await _fetch(route, leader, path)
+            await _measure_bytes(route, leader, deadline)  # Unlike the copy, this fails if a replacement has begun.
         route.release(leader)
     finally:
         route.close_borrowed()

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor import errors
-from dbaccessor.backup import archive, live_data, log_content
+from dbaccessor.backup import archive, live_data, log_content, replacement
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.dqlite.raft.recent_entries import RecentEntries
 from dbaccessor.member.history import layout
@@ -59,6 +59,8 @@ class Replay:
         if (path := existing.get(self._database)) is None:
             names = ", ".join(name for name in existing if name not in (CONTROLLER, self._database)) or "none"
             raise errors.NoDatabase(f"there was no database {self._database} at that time; the others were: {names}")
+        if replacement.is_file_marked(path):
+            raise errors.NoDatabase(f"{self._database} was being replaced at that time: choose an earlier or later one")
         return path
 
     def _load_snapshot(self, moment: Moment) -> None:

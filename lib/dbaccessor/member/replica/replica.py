@@ -5,12 +5,13 @@ A replica begins with the content of the node's newest snapshot, and then applie
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from dbaccessor.backup import log_content
+from dbaccessor.backup import log_content, replacement
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.dqlite.raft import file_format, membership, snapshot_file
@@ -73,6 +74,8 @@ class Replica:
         for database, path in log_content.write_snapshot(self._raft_dir / name, snapshot_dir).items():
             self._before_write(0, len(self.files))
             if _belongs_in_replica(database) and path.stat().st_size > 0:
+                with path.open("r+b", buffering=0) as file:
+                    os.pwrite(file.fileno(), replacement.for_replica(file.read(wal_file.PAGE_BYTES)), 0)
                 final_path = path.rename(shared_state.file_of(self.folder, database))
                 self.files[database] = WalFile(final_path)
                 self._close_if_deleted(database)
@@ -124,6 +127,8 @@ class Replica:
         more_bytes = 2 * page_count * wal_file.PAGE_BYTES  # Each page goes into the log, and later into the database.
         self._before_write(more_bytes, len(self.files))
         for database, pages in changes.items():
+            if wal_file.FIRST_PAGE in pages:
+                pages[wal_file.FIRST_PAGE] = replacement.for_replica(pages[wal_file.FIRST_PAGE])
             if database in self.files:
                 self.files[database].commit(pages)
             elif _belongs_in_replica(database):

@@ -33,6 +33,8 @@ def _find(status: Status, *, has_hactl: bool) -> Iterator[Problem | None]:
         yield Code.WORKER_FAILING(detail=workers.problem)
     if status.nearly_full:
         yield remedies.nearly_full(status.nearly_full)
+    for name in status.being_replaced:
+        yield Code.BEING_REPLACED(database=name, is_charm=has_hactl)
     for lock in status.write_locks:
         holder = write_locks.describe_holder(lock, "controller" if has_hactl else "member")
         yield Code.WRITE_LOCK_HELD(database=lock.database, seconds=lock.seconds, holder=holder)

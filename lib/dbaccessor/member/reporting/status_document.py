@@ -96,6 +96,7 @@ class StatusDocument:
             disk_free_bytes=self.disk.free_bytes,
             nearly_full=list(self.database_sizes.nearly_full) if cluster_section is not None else [],
             free_pages=list(self.database_sizes.free_pages) if cluster_section is not None else [],
+            being_replaced=list(self.database_sizes.being_replaced) if cluster_section is not None else [],
             write_locks=self.write_locks(view),
             history=self.history(),
             certificate_expiry=expiry.isoformat() if expiry is not None else None,

@@ -7,8 +7,10 @@ import sqlite3
 
 import pytest
 
+from clusters import imports
 from controller.scheduler import restoring
 from controller.unit import job_databases
+from dbaccessor import errors
 from dbaccessor.backup import loading
 from message_facts import has_facts
 from samples import job_files
@@ -138,6 +140,28 @@ def test_restore_is_refused_if_the_old_content_cannot_be_saved(single):
 
     assert has_facts(response["reason"], "cannot be saved", "stays paused", "resume-job")
     assert count(single, "job-unsaved") == 2
+
+
+def test_interrupted_restore_of_a_large_database_can_be_repeated(single, monkeypatch):
+    single.install("large", "1", counter("large"))
+    run_once(single, "large")
+    backup = back_up(single, "large.tar")
+    single.ask("pause-job", "large")
+    monkeypatch.setattr(loading, "_USABLE_SHARE", 0)
+
+    async def fail():
+        raise errors.Refused("killed")
+
+    async def interrupt():
+        async with restoring.open_content(backup, "job-large") as (_, source):
+            await loading.Load(single.connector(0), "job-large", old_copy=single.root / "large.sqlite").run(source)
+
+    imports.after_first_step(monkeypatch, fail)
+    with pytest.raises(errors.Refused, match="killed"):
+        asyncio.run(interrupt())
+
+    assert restore(single, backup, "job-large")[0].get("job") == "large"
+    assert count(single, "job-large") == 1
 
 
 def test_only_the_copy_of_one_model_is_paused_and_restored(single):

@@ -78,12 +78,14 @@ def writing_to_another_database(members):
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("victim", ["command", "leader", "all members"])
-@pytest.mark.parametrize("target", ["new", "empty", "with rows"])
-def test_kill_at_any_commit_leaves_the_old_rows_or_the_new(tmp_path, monkeypatch, target, victim):
+@pytest.mark.parametrize("target", ["new", "empty", "with rows", "above the limit"])
+def test_kill_at_any_commit_leaves_the_old_rows_or_the_new(tmp_path, monkeypatch, capsys, target, victim):
     monkeypatch.setattr(loading, "STEP_PAGES", imports.SHORT_STEP_PAGES)
     old = imports.write(tmp_path / "old", imports.ITEMS.format(rows=700))
     new = imports.write(tmp_path / "new", imports.ITEMS.format(rows=1000))
-    old_rows = read_file(old) if target == "with rows" else []
+    old_rows = [] if target in ("new", "empty") else read_file(old)
+    if target == "above the limit":
+        imports.lower_transaction_limit(monkeypatch)
 
     with served_members.Served(tmp_path) as members, contextlib.ExitStack() as stack:
         stack.callback(dbaccessor.close_all)
@@ -107,7 +109,7 @@ def test_kill_at_any_commit_leaves_the_old_rows_or_the_new(tmp_path, monkeypatch
             name = f"shop-{number}"
             if target == "empty":
                 dbaccessor.connect(**members.arguments(0), database=name).close()
-            elif target == "with rows":
+            elif old_rows:
                 assert run(old, name) == 0
             leader = members.leader()
             status = None
@@ -120,6 +122,10 @@ def test_kill_at_any_commit_leaves_the_old_rows_or_the_new(tmp_path, monkeypatch
                     for database in ("controller", name):
                         with contextlib.closing(dbaccessor.connect(**members.outside, database=database)) as program:
                             program.execute("BEGIN IMMEDIATE")
+                capsys.readouterr()
+                assert entry_point.main(["databases", str(tmp_path / "0")]) == 0
+                if "unfinished replacement" in capsys.readouterr().out:
+                    assert run(new, name, "--replace") == 0
 
             rows = read_everywhere(members, name, tmp_path / name)
 

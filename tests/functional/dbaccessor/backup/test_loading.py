@@ -1,6 +1,5 @@
 """Loading a file's pages into a database that exists: exactly once, verified, and without losing the old content."""
 
-import asyncio
 import contextlib
 import itertools
 import os
@@ -20,6 +19,7 @@ from dbaccessor.backup.archive import PAGE_BYTES
 from dbaccessor.backup.page_requests import Target
 from dbaccessor.cli import entry_point
 from dbaccessor.client.aio import schema
+from dbaccessor.client.aio.leader_check import AsyncLeaderCheck
 from dbaccessor.dqlite.protocol.calls import encode_query
 from dbaccessor.sql import marks
 from message_facts import has_facts, with_facts
@@ -153,8 +153,14 @@ def test_patches_that_the_new_content_lacks_are_applied_again(on_one_node, tmp_p
     on_one_node(play)
 
 
-@pytest.mark.parametrize("old_rows", [0, 3], ids=["empty", "with rows"])
-def test_interruption_at_any_commit_leaves_the_old_content_or_the_new(on_one_node, tmp_path, old_rows):
+@pytest.mark.parametrize(
+    ("old_rows", "is_large"), [(0, False), (3, False), (3, True)], ids=["empty", "with rows", "above the limit"]
+)
+def test_interruption_at_any_commit_leaves_the_old_content_or_the_new(
+    on_one_node, tmp_path, monkeypatch, old_rows, is_large
+):
+    if is_large:
+        imports.lower_transaction_limit(monkeypatch)
     old, new = items(tmp_path, old_rows), items(tmp_path, 1500)
 
     async def play(databases):
@@ -165,6 +171,9 @@ def test_interruption_at_any_commit_leaves_the_old_content_or_the_new(on_one_nod
             work = add(databases, new, name, old_copy=tmp_path / name, is_killed=True)
             was_killed = await is_interrupted(work, number)
             await wait_for_commits(databases, name)
+            if await databases.is_being_replaced(name):
+                outcomes.add("unfinished")
+                await add(databases, (tmp_path / name, new)[number % 2], name, old_copy=tmp_path / "unused")
             database = databases.database(name)
             has_table = await database.scalar("SELECT count(*) FROM sqlite_schema WHERE name = 'item'")
             outcomes.add(rows := await database.scalar("SELECT count(*) FROM item") if has_table else 0)
@@ -173,12 +182,14 @@ def test_interruption_at_any_commit_leaves_the_old_content_or_the_new(on_one_nod
                 assert query_file(tmp_path / name, SUMMARY) == (old_rows, 7)
             if not was_killed:
                 break
-        assert outcomes == {old_rows, 1500}
+        assert outcomes == {old_rows, 1500} | ({"unfinished"} if is_large else set())
+        assert not (tmp_path / "unused").exists()
 
     on_one_node(play)
 
 
 def test_step_whose_response_is_lost_takes_effect_once(on_one_node, tmp_path, monkeypatch):
+    imports.lower_transaction_limit(monkeypatch)
     real = Target.commit
     commits = itertools.count()
 
@@ -190,7 +201,8 @@ def test_step_whose_response_is_lost_takes_effect_once(on_one_node, tmp_path, mo
             """Lose each step's first commit, and the response to its second."""
             if (turn := next(commits) % 3) > 0:
                 await real(target)
-            if turn == 1 and await shop.scalar("PRAGMA user_version"):
+            is_usable = turn == 1 and not await databases.is_being_replaced("shop")
+            if is_usable and await shop.scalar("PRAGMA user_version"):
                 writes.append(await shop.execute("INSERT INTO item VALUES (NULL, 'a later write')"))
             if turn < 2:
                 raise errors.Indefinite("leadership lost")
@@ -201,7 +213,10 @@ def test_step_whose_response_is_lost_takes_effect_once(on_one_node, tmp_path, mo
 
         await add(databases, items(tmp_path, 2), "shop", old_copy=tmp_path / "old")
         assert await shop.scalar("SELECT count(*) FROM item") == 3
-        assert query_file(tmp_path / "old", SUMMARY) == (1502, 7)
+        assert query_file(tmp_path / "old", SUMMARY) == (len(writes) + 1499, 7)
+
+        await add(databases, items(tmp_path, 1400), "shop", old_copy=tmp_path / "older")
+        assert await shop.scalar("SELECT count(*) FROM item") == 1401
 
     on_one_node(play)
 
@@ -237,17 +252,19 @@ def test_staged_page_that_was_overwritten_is_detected_and_the_pages_are_freed(on
     on_one_node(play)
 
 
-def test_replacement_above_the_transaction_limit_is_refused_with_the_remedy(on_one_node, tmp_path, monkeypatch):
-    monkeypatch.setattr(Target, "read_transaction_limit", lambda _: asyncio.sleep(0, 1 << 20))
-    large = items(tmp_path, 1500)
-
+def test_retry_on_a_deposed_leader_keeps_the_saved_content(on_one_node, tmp_path, monkeypatch):
     async def play(databases):
-        await add(databases, large, "shop")
+        await add(databases, items(tmp_path, 3), "shop")
+        saved = items(tmp_path, 4)  # An earlier attempt has saved this from a newer leader.
 
-        with pytest.raises(errors.Refused, match=with_facts("shop", "export", "drop-database")):
-            await add(databases, large, "shop", old_copy=tmp_path / "old")
+        async def deny(*_, **__):
+            raise errors.NotReady("another member leads", code=errors.NOT_RESENT)  # This code ends the retries.
 
-        assert not (tmp_path / "old").exists()
+        monkeypatch.setattr(page_requests, "AsyncLeaderCheck", type("Check", (AsyncLeaderCheck,), {"confirm": deny}))
+        with pytest.raises(errors.NotReady, match="another member leads"):
+            await add(databases, items(tmp_path, 2), "shop", old_copy=saved)
+
+        assert query_file(saved, SUMMARY) == (4, 7)
 
     on_one_node(play)
 
@@ -266,7 +283,7 @@ def test_database_is_kept_if_its_old_content_cannot_be_saved(on_one_node, tmp_pa
 
 
 def test_older_leader_is_refused_before_anything_changes(on_one_node, tmp_path, monkeypatch):
-    monkeypatch.setattr(page_requests, "_IS_SUPPORTED", page_requests._IS_SUPPORTED.replace("write", "absent"))
+    monkeypatch.setattr(page_requests, "_DECLARE", "SELECT absent()")
 
     async def play(databases):
         with pytest.raises(errors.Refused, match=with_facts("0.12.0", "upgrading all members")):
@@ -357,11 +374,11 @@ def test_file_that_crosses_the_lock_page_is_loaded(on_one_node, tmp_path, monkey
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_replacement_of_the_largest_permitted_size_fits_in_a_transaction(tmp_path):
+def test_replacement_succeeds_on_both_sides_of_the_transaction_limit(tmp_path):
     script = ITEMS.replace("randomblob(1000)", "zeroblob(1 << 20)")
     with served_members.Served(tmp_path):
         assert entry_point.main(["create-database", str(tmp_path / "0"), "shop"]) == 0
-        for rows, status in ((1, 0), (107, 0), (108, 1)):
+        for rows in (1, 107, 108):
             file = write(tmp_path / f"{rows}.sqlite", script.format(rows=rows))
             words = ["import", str(tmp_path / "0"), str(file), "--database", "shop", "--replace"]
-            assert entry_point.main(words) == status
+            assert entry_point.main(words) == 0

@@ -117,6 +117,32 @@ def test_a_dropped_database_stays_closed_after_a_cancelled_import(cluster, tmp_p
     on_one(cluster, play)
 
 
+def test_a_dropped_database_accepts_no_write_until_its_import_is_listed(cluster, tmp_path, monkeypatch):
+    monkeypatch.setattr(loading, "STEP_PAGES", imports.SHORT_STEP_PAGES)
+    file = imports.write(tmp_path / "file", imports.ITEMS.format(rows=700))
+
+    async def play(accessor):
+        databases = accessor._running.databases
+        for number in itertools.count(1):
+            name = f"shop-{number}"
+            await databases.create(name)
+            await databases.drop(name)
+
+            was_killed = await is_interrupted(imports.add(databases, file, name, is_killed=True), number)
+
+            await imports.wait_for_commits(databases, name)
+            if name not in await databases.names():
+                with pytest.raises(errors.NoDatabase, match="was dropped"):
+                    await databases.unlisted(name).execute("CREATE TABLE t (a)")
+            with contextlib.suppress(errors.Refused):  # It may have completed.
+                await imports.add(databases, file, name)
+            assert (await databases.database(name).execute("DELETE FROM item")).rows_affected == 700
+            if not was_killed:
+                break
+
+    on_one(cluster, play)
+
+
 def test_only_a_command_brings_a_dropped_name_back(run, tmp_path):
     directory = tmp_path / "member"
     with contextlib.closing(sqlite3.connect(tmp_path / "file")) as file:

@@ -4,6 +4,7 @@ from mutation.change import Change
 
 _ONLINE = "tests/functional/dbaccessor/backup/test_importing.py::"
 _LOADING = "tests/functional/dbaccessor/backup/test_loading.py::"
+_REPLACEMENT = "tests/functional/dbaccessor/backup/test_replacement.py::"
 
 CHANGES = (
     Change(
@@ -54,6 +55,30 @@ async def changed(self, step, token):
     self._tokens.append(token)
 """,
         f"{_LOADING}test_step_whose_response_is_lost_takes_effect_once",
+    ),
+    Change(
+        "a retried replacement saves the content of a deposed leader",
+        "dbaccessor.backup.page_requests:Target.confirm_leader",
+        "lambda self: asyncio.sleep(0)",
+        f"{_LOADING}test_retry_on_a_deposed_leader_keeps_the_saved_content",
+    ),
+    Change(
+        "programs see the empty database of an unfinished replacement",
+        "dbaccessor.backup.replacement:with_marker",
+        "lambda content, is_set: content",
+        f"{_REPLACEMENT}test_leader_refuses_every_statement_of_any_client",
+    ),
+    Change(
+        "a replica shows the empty database of an unfinished replacement",
+        "dbaccessor.backup.replacement:for_replica",
+        "lambda first_page: first_page",
+        f"{_REPLACEMENT}test_programs_wait_after_a_kill_until_the_command_is_repeated",
+    ),
+    Change(
+        "a backup contains the empty database of an unfinished replacement",
+        "dbaccessor.backup.replacement:is_file_marked",
+        "lambda path: False",
+        f"{_REPLACEMENT}test_programs_wait_after_a_kill_until_the_command_is_repeated",
     ),
     Change(
         "an import ignores the leader's digest",

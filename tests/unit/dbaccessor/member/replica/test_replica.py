@@ -5,7 +5,9 @@ import sqlite3
 
 import pytest
 
-from dbaccessor.client.local_reads import shared_state
+from dbaccessor.backup import replacement
+from dbaccessor.client.local_reads import library, shared_state
+from dbaccessor.client.local_reads.guard import Guard
 from dbaccessor.dqlite.raft.recent_entries import RecentEntries
 from dbaccessor.member.replica.replica import Replica
 from dbaccessor.member.replica.wal_file import PAGE_BYTES
@@ -37,3 +39,19 @@ def test_the_file_of_a_deleted_database_is_not_used_again_after_a_foreign_write(
 
     with pytest.raises(OSError, match="another program"):
         replica._commit(changes)
+
+
+def test_a_database_is_unreadable_while_it_is_being_replaced(replica, tmp_path):
+    with contextlib.closing(sqlite3.connect(tmp_path / "file")) as db:
+        db.executescript("PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT 1")
+    content = (tmp_path / "file").read_bytes()
+
+    replica._commit({"shop": {1: replacement.with_marker(content[:PAGE_BYTES], True), 2: content[PAGE_BYTES:]}})
+    replica.files["shop"].checkpoint()
+
+    uri = f"{shared_state.file_of(replica.folder, 'shop').as_uri()}?mode=ro"
+    with contextlib.closing(library.connect(uri, 1, Guard())) as reader:
+        with pytest.raises(sqlite3.Error, match="malformed"):
+            reader.query("SELECT count(*) FROM sqlite_schema")
+        replica._commit({"shop": {1: content[:PAGE_BYTES]}})
+        assert reader.query("SELECT count(*) FROM t")[0][0] == 1

@@ -108,7 +108,7 @@ def section_of(view: Any, dropped: Iterable[str] = (), **more: Any) -> Cluster:
         node=SimpleNamespace(running=True),
         disk=SimpleNamespace(free_bytes=None),
         drain=SimpleNamespace(reason=None),
-        database_sizes=SimpleNamespace(nearly_full=(), free_pages=()),
+        database_sizes=SimpleNamespace(nearly_full=(), free_pages=(), being_replaced=()),
         wal=SimpleNamespace(frames=None),
         status_record=SimpleNamespace(section=lambda: typed({"state": "serving", "waits": more.get("waits", ())})),
         cluster_view=lambda: view,
