@@ -13,8 +13,8 @@ from typing import ClassVar, Final
 
 from dbaccessor.network.tls import grants
 
-# The arc 2.25 contains UUIDs, which need no registration.
-EXTENSION_OID: Final = "2.25.219215313292185979137271324099118017729"
+# Microsoft provides this arc for UUIDs, split into small numbers. cryptography 43 cannot parse those under 2.25.
+EXTENSION_OID: Final = "1.2.840.113556.1.8000.2554.42219.21863.46642.17566.46745.678862.5418177"
 
 _PREFIX: Final = "urn:ha-controller:limits:"
 _URI: Final = re.compile(re.escape(_PREFIX) + r"(read|write):([a-z0-9._-]+)")
