@@ -17,8 +17,9 @@ from controller import schema
 from controller.engine import Getter, Manifold, Missing, Worker
 from controller.unit import backup_transfer, hold
 from dbaccessor import errors
-from dbaccessor.backup import importing
+from dbaccessor.backup import importing, loading
 from dbaccessor.backup.loading import Source
+from dbaccessor.backup.page_file import PageFile
 from dbaccessor.epoch import Epoch
 from dbaccessor.member import worker as db_worker
 from dbaccessor.state.identity import Identity
@@ -157,6 +158,12 @@ class Databases:
     async def replace(self, name: str, source: Source, old_copy: Path) -> None:
         """Replace a database's content, and save any old content in the SQLite file `old_copy`."""
         await importing.Import(self._worker.databases, name, old_copy=old_copy).run(source)
+
+    async def abandon_replacement(self, name: str) -> None:
+        """If the database has an unfinished replacement, leave it empty, so that `delete` does not wait for that."""
+        if await self._worker.databases.is_being_replaced(name):
+            async with loading.open_source(PageFile.empty) as empty:
+                await loading.Load(self.connector, name).run(empty)
 
     async def until_serving(self) -> Identity:
         """Wait indefinitely until the node is serving, and return its identity. The status shows why it is waiting."""

@@ -42,6 +42,8 @@ class JobPruner(Poller):
     async def poll(self) -> bool:
         jobs = [JobId(name, model) for name, model in await self._controller_database.read(_JOBS_OF_DESTROYED_MODELS)]
         for job in jobs:
+            # An interrupted restore makes every backup fail, and cannot be repeated without the model.
+            await self._databases.abandon_replacement(job.database)
             await self._databases.delete(job.database)
             await self._controller_database.run(functools.partial(_delete_rows, job))
         return bool(jobs)

@@ -50,6 +50,22 @@ def restore(cluster, file, database, on=0):
     return cluster.request(on, "POST", "/jobs/restore", 180, request)[1], old_copy
 
 
+def interrupt_large_restore(cluster, backup, database):
+    """Leave the database with an unfinished replacement."""
+
+    async def fail():
+        raise errors.Refused("killed")
+
+    async def load():
+        async with restoring.open_content(backup, database) as (_, source):
+            await loading.Load(cluster.connector(0), database, old_copy=cluster.root / "large.sqlite").run(source)
+
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(errors.Refused, match="killed"):
+        patch.setattr(loading, "_USABLE_SHARE", 0)
+        imports.after_first_step(patch, fail)
+        asyncio.run(load())
+
+
 def run_once(cluster, name, *options):
     cluster.ask("run-job", name, "--wait", *options)
 
@@ -142,26 +158,33 @@ def test_restore_is_refused_if_the_old_content_cannot_be_saved(single):
     assert count(single, "job-unsaved") == 2
 
 
-def test_interrupted_restore_of_a_large_database_can_be_repeated(single, monkeypatch):
+def test_interrupted_restore_of_a_large_database_can_be_repeated(single):
     single.install("large", "1", counter("large"))
     run_once(single, "large")
     backup = back_up(single, "large.tar")
     single.ask("pause-job", "large")
-    monkeypatch.setattr(loading, "_USABLE_SHARE", 0)
-
-    async def fail():
-        raise errors.Refused("killed")
-
-    async def interrupt():
-        async with restoring.open_content(backup, "job-large") as (_, source):
-            await loading.Load(single.connector(0), "job-large", old_copy=single.root / "large.sqlite").run(source)
-
-    imports.after_first_step(monkeypatch, fail)
-    with pytest.raises(errors.Refused, match="killed"):
-        asyncio.run(interrupt())
+    interrupt_large_restore(single, backup, "job-large")
 
     assert restore(single, backup, "job-large")[0].get("job") == "large"
     assert count(single, "job-large") == 1
+
+
+@pytest.mark.slow
+def test_destroyed_model_leaves_no_unfinished_restore_that_prevents_backups(cluster):
+    cluster.constants["controller.scheduler.pruning._EVERY_SECONDS"] = 0.5
+    cluster.ready(1).ask("add-model", "shop")
+    cluster.install("orphan", "1", counter("orphan", per_model=True))
+    cluster.wait(lambda: len(cluster.jobs("orphan")) == 2, "both models have the job")
+    run_once(cluster, "orphan")
+    database = cluster.jobs("orphan")[1]["database"]
+    cluster.ask("pause-job", "orphan")
+    interrupt_large_restore(cluster, back_up(cluster, "before.tar"), database)
+
+    cluster.ask("destroy-model", "shop", "--yes")
+
+    listed = f"namespace_list WHERE namespace = '{database}'"
+    cluster.wait(lambda: cluster.rows("controller", f"SELECT count(*) FROM {listed}") == [[0]], "it is deleted", 60)
+    back_up(cluster, "after.tar")
 
 
 def test_only_the_copy_of_one_model_is_paused_and_restored(single):

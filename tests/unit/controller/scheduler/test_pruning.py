@@ -2,6 +2,7 @@
 
 import asyncio
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -36,7 +37,8 @@ def prune(database):
         deleted.append(name)
 
     held = SimpleNamespace(fenced=lambda unfenced: unfenced)
-    asyncio.run(JobPruner(held, SimpleNamespace(database=lambda _: database, delete=delete)).poll())
+    databases = SimpleNamespace(database=lambda _: database, abandon_replacement=AsyncMock(), delete=delete)
+    asyncio.run(JobPruner(held, databases).poll())
     return deleted
 
 
