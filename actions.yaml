@@ -204,7 +204,8 @@ restore-database:
       default: ""
       description: |
         Instead of `file`: copy the database as it was at this time, from this unit's data history. Include the time
-        zone, as in 2027-01-08T14:30:05+01:00. If this unit lacks the time, the error names a unit to try.
+        zone, as in 2027-01-08T14:30:05+01:00, or copy a point such as TIME#4711 from `hactl timeline`. If this unit
+        lacks the time, the error names a unit to try.
     file:
       type: string
       default: ""

@@ -132,7 +132,8 @@ class DatabaseActions(ops.Object):
                 finally:
                     if old_copy.exists():
                         event.set_results({"previous": str(old_copy)})
-            content = f"is as it was at {restored.made}" if restored.made else f"has the content of {file.name}"
+            time = restored.made + _log_index_suffix(params)
+            content = f"is as it was at {time}" if restored.made else f"has the content of {file.name}"
             resume = f"resume-job name={restored.job}" + (f" model={restored.model}" if restored.model else "")
             event.set_results(
                 {
@@ -156,7 +157,7 @@ class DatabaseActions(ops.Object):
                 raise Failure(
                     f"{error}. No other database was changed. If list-databases shows {name}, drop it"
                 ) from error
-            outcome = f"{name} is a copy of {restored.note}"
+            outcome = f"{name} is a copy of {restored.note}{_log_index_suffix(params)}"
             if not restored.known_as:
                 outcome += "; the backup does not record its owner, so check whose data it holds"
                 receiver = None
@@ -357,3 +358,9 @@ def _format_row(row: Listed) -> str:
     state = "" if row.state == "ready" else row.state
     size = f"{row.size / (1 << 20):.1f} of {row.limit >> 20} MiB"
     return "  ".join(filter(None, (row.name, owner, requests, size, use, state, row.note)))
+
+
+def _log_index_suffix(params: parameters.RestoreDatabase) -> str:
+    """Return the `#INDEX` that selects one commit in `at`, or "". The backup's own time doesn't include it."""
+    index = times.parse_point(params.at).log_index if params.at else 0
+    return f"#{index}" if index else ""

@@ -94,11 +94,11 @@ def test_sql_shell_reads_and_writes_only_when_allowed(cluster):
     refused = ask(*here, "DELETE FROM t")
     assert (refused.returncode, "--write" in refused.stderr) == (1, True)
     unsure = ask(*here, "--write", "DELETE FROM t WHERE n < 2")
-    assert (unsure.returncode, "this changes 2 rows" in unsure.stderr, rows(cluster, [0])) == (1, True, [0, 1, 2, 3, 4])
+    assert (unsure.returncode, "would change 2 rows" in unsure.stderr, rows(cluster, [0])) == (1, True, [0, 1, 2, 3, 4])
     assert ask(*here, "--write", "--yes", "DELETE FROM t WHERE n < 2").stdout == "done: 2 rows changed\n"
     assert rows(cluster, [0]) == [2, 3, 4]
     drop = ask(*here, "--write", "DROP TABLE t")
-    assert (drop.returncode, "this changes the schema and deletes 3 rows" in drop.stderr) == (1, True)
+    assert (drop.returncode, "would change the schema and delete 3 rows" in drop.stderr) == (1, True)
     assert rows(cluster, [0]) == [2, 3, 4]
     assert ask(*here, "--write", "--yes", "CREATE TABLE u (n INTEGER)").stdout == "done: schema changed\n"
     wrong = ask("SELECT nonsense FROM controller_node")

@@ -203,7 +203,7 @@ def sql(
 def _write(shell: Shell, statement: str, yes: bool) -> None:
     preview = shell.write(statement, apply=False)
     effect = _describe_effect(preview)
-    output.warn(f"in {shell.database}, as one transaction on the leader, this changes {effect}: {statement.strip()}")
+    output.warn(f"in {shell.database}, as one transaction, this would change {effect}: {statement.strip()}")
     if not yes and not (sys.stdin.isatty() and output.confirm("commit this change?")):
         raise Failure("nothing was changed: add --yes to commit the change")
     shell.commit(statement)
@@ -212,8 +212,8 @@ def _write(shell: Shell, statement: str, yes: bool) -> None:
 def _describe_effect(preview: Outcome) -> str:
     if not preview.schema:
         return _format_row_count(preview)
-    # Say "deletes", because for a schema change `rows_affected` counts only the rows of dropped tables.
-    return f"the schema and deletes {_format_row_count(preview)}" if preview.rows_affected else "the schema"
+    # Say "delete", because for a schema change `rows_affected` counts only the rows of dropped tables.
+    return f"the schema and delete {_format_row_count(preview)}" if preview.rows_affected else "the schema"
 
 
 def _format_row_count(outcome: Outcome) -> str:

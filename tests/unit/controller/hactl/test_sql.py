@@ -298,12 +298,12 @@ def test_write_reports_affected_rows_and_schema_changes(statement: str, rows: in
 @pytest.mark.parametrize(
     ("outcome", "says", "done"),
     [
-        ({"rows-affected": 1}, "changes 1 row:", "done: 1 row changed\n"),
-        ({"rows-affected": 0}, "changes 0 rows:", "done: 0 rows changed\n"),
-        ({"rows-affected": 0, "schema": True}, "changes the schema:", "done: schema changed\n"),
+        ({"rows-affected": 1}, "would change 1 row:", "done: 1 row changed\n"),
+        ({"rows-affected": 0}, "would change 0 rows:", "done: 0 rows changed\n"),
+        ({"rows-affected": 0, "schema": True}, "would change the schema:", "done: schema changed\n"),
         (
             {"rows-affected": 12, "schema": True},
-            "changes the schema and deletes 12 rows:",
+            "would change the schema and delete 12 rows:",
             "done: schema changed\n",
         ),
     ],
