@@ -105,6 +105,7 @@ class Retries:
 
         An attempt may itself call `run` for one of its steps. If that inner call gives up, so does the outer one.
         """
+        replacement: errors.DbAccessorError | None = None
         while True:
             try:
                 return await attempt(*arguments)
@@ -115,7 +116,10 @@ class Retries:
                     self._is_exhausted = True
                 self.losses.note(error, is_last_attempt=self._is_exhausted)
                 if self._is_exhausted:
+                    if replacement and isinstance(error, errors.NotReady) and error.code != errors.NOT_RESENT:
+                        raise replacement from error  # The deadline has only cut the last attempt short.
                     raise
+                replacement = error if errors.is_being_replaced(error) else None
             await self.pause(seconds)
 
     def has_time(self, error: errors.DbAccessorError, pause_seconds: float) -> bool:

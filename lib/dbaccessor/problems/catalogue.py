@@ -207,7 +207,7 @@ class Code(Definition):
     NEARLY_FULL = (CAPACITY, ACTIVE, "database{s} {names} {is} over {percent}% full",
         "delete rows, or [can_raise?raise application-database-mib|move tables to another database]")
     BEING_REPLACED = (WORKLOAD, ACTIVE, "database {database} is being replaced, so its programs wait",
-        "if [is_charm?restore-database|`dbaccessor import --replace`] is no longer running, repeat it")
+        "if [is_charm?restore-database|`dbaccessor import --replace`] has failed or was interrupted, repeat it")
     WRITE_LOCK_HELD = (WORKLOAD, ACTIVE, "database {database}: write lock held for {seconds} s by {holder}",
         "if other writers are waiting, end that transaction or stop its program")
 

@@ -46,6 +46,6 @@ def _explain_size(database: str) -> str:
     return (
         f"VACUUM changed nothing, because the live data of {database} is too large to replicate in one transaction. To"
         f" get the space back, stop its writers, and run `dbaccessor export DIRECTORY FILE --database {database}` and"
-        f" `dbaccessor import DIRECTORY FILE --database {database} --replace`. Under the charm, copy an application's"
-        " database with the restore-database action"
+        f" `dbaccessor import DIRECTORY FILE --database {database} --replace`, which also blocks its readers. Under the"
+        " charm, copy an application's database with the restore-database action"
     )

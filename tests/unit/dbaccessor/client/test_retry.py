@@ -105,3 +105,14 @@ def test_an_outer_run_gives_up_with_the_inner_one():
 
     with pytest.raises(errors.NotReady):
         asyncio.run(retries.run(retries.run, raise_next, [NOT_READY]))
+
+
+def test_a_last_attempt_that_runs_out_of_time_reports_the_replacement_that_it_waited_for():
+    replacement = errors.NotReady(errors.BEING_REPLACED, code=errors.INTERRUPT)
+    failures = [errors.NotReady("no leader could be reached"), replacement]
+
+    async def attempt():
+        raise failures.pop()
+
+    with pytest.raises(errors.NotReady, match=errors.BEING_REPLACED):
+        asyncio.run(retry.Retries(float("inf"), given_up=lambda: not failures).run(attempt))
