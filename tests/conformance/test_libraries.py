@@ -103,6 +103,7 @@ def test_peewee(follower, tmp_path):
     assert run_suite("peewee", "3.17.7", words, follower, tmp_path) == 0
 
 
+@pytest.mark.needs("rsync")  # Without it, two tests that must fail return early.
 def test_diskcache(follower, tmp_path):
     # The source package lacks the Django project and the tutorial that these tests read.
     words = ["tests", "--ignore=tests/test_djangocache.py", "--deselect=tests/test_doctest.py::test_tutorial"]

@@ -108,6 +108,7 @@ def test_every_member_names_frozen_holders(served, capsys):
 
 
 def test_leader_logs_a_frozen_holder_that_loses_its_lock_to_a_waiter(served):
+    dbaccessor.close_all()  # A pooled connection that was refused the lock in another test still counts as a waiter.
     with holder(**served.outside) as program, connect(served, autocommit=True) as db:
         freezing.freeze(program)
         wait_for(lambda: locks(served, 0))

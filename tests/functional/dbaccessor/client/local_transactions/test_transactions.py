@@ -478,3 +478,5 @@ def test_the_next_leader_replays_an_open_transaction(three, site):
 
     assert site.remote.execute("SELECT id FROM page WHERE title = 'news'").fetchall() == [(seen,)]
     replica_writer.wait_for_replica(site.db)
+    three.start(site.leader, local_reads=True)  # Another test may follow on the same cluster.
+    assert three.said(site.leader) == "ready"
