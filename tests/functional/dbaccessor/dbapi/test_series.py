@@ -106,6 +106,16 @@ def test_script_leaves_what_it_leaves_in_sqlite3(db, monkeypatch, name):
     assert name in SLOW_SCRIPTS or len(requests) < 40 + len(script) / 10
 
 
+def test_script_reads_the_counters_of_its_own_connection(empty, db):
+    """Both connections take the same connection to the leader from the pool."""
+    with contextlib.closing(dbaccessor.connect(**empty, like_sqlite3=True)) as other:
+        other.executescript(f"{TABLES} BEGIN; INSERT INTO a VALUES (7, 7); INSERT INTO a VALUES (8, 8); COMMIT")
+
+    db.executescript(f"BEGIN; {'INSERT INTO b VALUES (total_changes(), last_insert_rowid());' * 3} COMMIT")
+
+    assert db.execute("SELECT * FROM b ORDER BY id").fetchall() == [(0, 0), (1, 0), (2, 0)]
+
+
 @pytest.mark.parametrize(
     ("sql", "row"),
     [

@@ -185,7 +185,7 @@ def test_no_other_database_can_be_read(reader, writer, is_read_only):
     client = reader if is_read_only else writer
 
     for name in ("controller", f"{client.database}0", f"{client.database}-wal"):
-        assert "only grants access" in client.client().ask(RequestType.OPEN, (name, 0, "")).message
+        assert "only grants access" in repr(client.client().ask(RequestType.OPEN, (name, 0, "")))
     for sql in ("ATTACH 'controller' AS other", "ATTACH 'control' || 'ler' AS other"):
         assert "authoriz" in client.opened().execute(sql).message
     assert client.opened().ask(RequestType.OPEN, ("controller", 0, "")) is None

@@ -31,7 +31,7 @@ async def changed(tx, name):
     Change(
         "a cancelled import frees its name, but keeps its content",
         "dbaccessor.client.aio.namespaces:Databases._clear",
-        "lambda self, name, incarnation, deadline: asyncio.sleep(0)",
+        "lambda self, name, incarnation, deadline, seals=False: asyncio.sleep(0)",
         f"{_ONLINE}test_deletion_gives_up_a_killed_import_even_if_it_is_interrupted",
     ),
     Change(

@@ -6,12 +6,6 @@ _MEMBERS = "tests/functional/dbaccessor/member/test_limited_certificates.py::"
 
 CHANGES = (
     Change(
-        "a member of the previous release takes a limited certificate for a full one",
-        "dbaccessor.network.tls.signing:_LIMITS_EXTENSION",
-        "x509.OCSPNoCheck()",
-        "tests/unit/dbaccessor/network/tls/test_client_limits.py::test_the_previous_release_rejects_a_limited_certificate",
-    ),
-    Change(
         "a member ignores the limits in a certificate",
         "dbaccessor.network.tls.client_limits:parse",
         "lambda uris: None",

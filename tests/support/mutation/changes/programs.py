@@ -52,7 +52,7 @@ async def changed(*arguments):
         "a script's writes read the counters of a pooled connection",
         "dbaccessor.dbapi.preparation:Preparer.reserved_words",
         "lambda self: set()",
-        "tests/functional/dbaccessor/dbapi/test_series.py::test_script_leaves_what_it_leaves_in_sqlite3",
+        "tests/functional/dbaccessor/dbapi/test_series.py::test_script_reads_the_counters_of_its_own_connection",
     ),
     Change(
         "a library writes into a redirected file, past the cluster",
