@@ -289,7 +289,7 @@ def test_older_leader_runs_and_replays_the_writes_one_by_one(db, lose, monkeypat
     db.executescript(TABLES)
     lose(b"BEGIN IMMEDIATE" if is_older_at_first else b"DELETE FROM c", arrives=False)
     act_as_older_leader(monkeypatch)
-    request.addfinalizer(dbaccessor.close_all)  # The pool's connections would go on treating the leader as older.
+    request.addfinalizer(dbaccessor.close_all)  # The pool's connections would still treat the leader as older.
     requests = request_counts.watch(monkeypatch)
 
     assert outcome(db, run) == outcome_in_sqlite3(run)
