@@ -5,16 +5,16 @@ options:
     description: |
       The highest one-way network latency expected between controllers, in milliseconds (5 to 1000). If the leader is
       silent for 15 to 30 times this value, the other controllers elect a new one. If the leader's process is killed,
-      they do so immediately, regardless of this value. A transaction can change 2 MiB per millisecond of this value,
-      up to 480 MiB. Changing this option restarts controllerd on one unit at a time.
+      they do so immediately, regardless of this value. Changing this option restarts controllerd on one unit at a
+      time.
   lease-seconds:
     type: int
     default: 5
     description: |
       The lease duration in seconds (5 to 300). When a controller fails, another one takes over its workers after this
-      time. Raise it if your machines sometimes pause, or large transactions take several seconds to replicate. Setting
-      `network-latency-ms` above 60 also lengthens leases: at 120, for example, a lease lasts at least 10 seconds.
-      Changing this option restarts controllerd on one unit at a time.
+      time. Raise it if your machines sometimes pause. Setting `network-latency-ms` above 60 also lengthens leases: at
+      120, for example, a lease lasts at least 10 seconds. Changing this option restarts controllerd on one unit at a
+      time.
   history-hours:
     type: int
     default: 24

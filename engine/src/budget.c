@@ -313,20 +313,15 @@ static void *allocate(int bytes)
 	return reallocate(NULL, bytes);
 }
 
-void budget_exempt(void *memory)
-{
-	struct header *header = (struct header *)memory - 1;
-	if (header->account != NULL) {
-		give_back(header->account, heap_bytes(header->bytes), false);
-		header->account = NULL;
-	}
-}
-
 static void release(void *memory)
 {
-	probe.used_bytes -= heap_bytes(((struct header *)memory - 1)->bytes);
-	budget_exempt(memory);
-	free((struct header *)memory - 1);
+	struct header *header = (struct header *)memory - 1;
+
+	probe.used_bytes -= heap_bytes(header->bytes);
+	if (header->account != NULL) {
+		give_back(header->account, heap_bytes(header->bytes), false);
+	}
+	free(header);
 }
 
 static int size_of(void *memory)

@@ -22,6 +22,7 @@ enum refusal {
 	REFUSED_FOR_PAGES,
 	REFUSED_FOR_STACK,
 	REFUSED_FOR_TRANSACTION,
+	REFUSED_FOR_OTHER_COMMITS,
 	REFUSED_FOR_OWN_MEMORY,
 	REFUSED_FOR_OTHERS_MEMORY,
 };
@@ -50,9 +51,6 @@ void budget_close_account(struct account *account);
 
 /* Count memory that does not come from SQLite's allocator. Return false if the budget has no room for it. */
 bool budget_charge(struct account *account, int64_t bytes);
-
-/* Charge this allocation of SQLite to no client from now on. */
-void budget_exempt(void *memory);
 
 /* Charge SQLite's allocations on this thread to the account, until budget_leave. Refuse them all once
  * `*is_aborted` is true. Both pointers are NULL while the connection is being opened. */

@@ -17,8 +17,6 @@ struct python {
 	int (*admit_reader)(uint64_t client, uint64_t database, unsigned frames);
 	/* Check the pages of a database that was loaded from a snapshot. Return SQLite's result code. */
 	int (*check_database)(const char *name, const char *vfs);
-	/* Log that a large transaction has delayed all other commits for this long. */
-	void (*report_slow_commit)(const char *database, size_t bytes, uint64_t milliseconds);
 };
 
 /* Statements of different lanes do not take each other's threads. */
@@ -28,6 +26,7 @@ enum lane { LANE_ORDINARY, LANE_APPLICATION_READER, LANE_APPLICATION_WRITER };
 enum path { PATH_LEADER, PATH_MOVED, PATH_REPLICA, PATH_SHARED, PATH_COUNT };
 
 #define MAX_GUESTS 63
+#define MAX_MESSAGE_BYTES 512
 #define MAX_OUTCOME_BYTES 200
 #define CHANGES_FUNCTION "ha_controller_has_changes"
 #define COUNT_FUNCTION "ha_controller_shared_count"
@@ -55,7 +54,7 @@ struct client {
 	uint64_t id;
 	struct gateway *gateway;
 	struct account *account;
-	char message[256]; /* That of the last failure, if it is ours. */
+	char message[MAX_MESSAGE_BYTES]; /* That of the last failure, if it is ours. */
 
 	/* These belong to the client's SQL connection (client_sql.c and confinement.c). */
 	sqlite3 *db;
@@ -128,6 +127,12 @@ int page_copy_set_up(struct client *client, sqlite3 *db);
 bool page_copy_keeps_out(struct client *client);
 /* Call this before each commit. It also sets a refusal if the transaction would store a damaged database. */
 void page_copy_check(struct client *client);
+
+/* large_transactions.c. Call these on the thread of the loop. The first sets a refusal if it returns false. */
+bool large_transactions_admit_part(struct exec *exec);
+void large_transactions_explain_limit(struct client *client, const char **message);
+/* Replace the message of SQLITE_BUSY if the holder of the write lock is sending parts, or waits for its turn. */
+void large_transactions_explain_wait(struct client *client, const char **message);
 
 /* read_only.c */
 int read_only_set_up(struct client *client, sqlite3 *db);

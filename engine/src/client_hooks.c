@@ -20,9 +20,6 @@
 #define FOLLOWS_LOCK 3
 #define REFRESHES 5
 
-/* A lease of the default duration only just survives this delay. See docs/how-to/sizing.md. */
-#define SLOW_COMMIT_MILLISECONDS 3000
-
 struct python python;
 
 static _Atomic int64_t database_limit_bytes;
@@ -199,13 +196,6 @@ static void on_count(struct gateway *gateway, uint64_t *last_insert_id, uint64_t
 	shared_commit_count(client, last_insert_id, rows_affected);
 }
 
-static void on_committed(const char *database, size_t bytes, uint64_t milliseconds)
-{
-	if (milliseconds >= SLOW_COMMIT_MILLISECONDS) {
-		python.report_slow_commit(database, bytes, milliseconds);
-	}
-}
-
 /* The refusal rolls the transaction back, because a write with RETURNING has made its changes by now. */
 static bool on_admit_nul(struct gateway *gateway)
 {
@@ -249,7 +239,12 @@ static void explain_refusal(struct client *client, int *code, const char **messa
 		return;
 	case REFUSED_FOR_TRANSACTION:
 		*code = RUNAWAY;
-		*message = "the transaction was rolled back, because it is too large to replicate";
+		large_transactions_explain_limit(client, message);
+		return;
+	case REFUSED_FOR_OTHER_COMMITS:
+		*code = SQLITE_INTERRUPT; /* A client repeats the transaction after this code. */
+		*message = "the transaction was rolled back, because other databases wrote too much while it was being"
+			   " replicated: repeat it when there are fewer writes";
 		return;
 	case REFUSED_FOR_NUL:
 		*message = "the result contains text with NUL, which this client cannot receive: upgrade dbaccessor, or"
@@ -292,6 +287,10 @@ static void on_explain(struct gateway *gateway, int *code, const char **message)
 	shared_commit_explain(client, code, message);
 	if (*code == SQLITE_NOMEM) {
 		explain_refusal(client, code, message);
+	} else if (*code == SQLITE_CONSTRAINT_COMMITHOOK) {
+		large_transactions_explain_limit(client, message);
+	} else if (*code == SQLITE_BUSY) {
+		large_transactions_explain_wait(client, message);
 	}
 	client->account->refusal = NOT_REFUSED;
 	if (client->was_ended && (*code == SQLITE_INTERRUPT || *code == SQLITE_NOTFOUND)) {
@@ -323,11 +322,10 @@ EXPORT void dbaccessor_guard_node(dqlite_node *node, const struct python *callba
 		.tick = on_tick,
 		.explain = on_explain,
 		.count = on_count,
-		.keep = budget_exempt,
 		.finished = database_load_note_statement,
-		.committed = on_committed,
 		.admit_nul = on_admit_nul,
 		.refuse_write = on_refuse_write,
+		.admit_part = large_transactions_admit_part,
 	};
 	python = *callbacks;
 	budget_start();

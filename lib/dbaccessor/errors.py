@@ -117,11 +117,10 @@ DROPPED: Final = "this database was dropped"
 # The leader's error for a database with the marker of `dbaccessor.backup.replacement` begins with this text. It has no
 # code of its own, because clients of 0.11.0 must retry it.
 BEING_REPLACED: Final = "the database is being replaced"
-_TOO_LARGE = (
-    "the transaction was rolled back because it is too large to replicate: the limit is 120 MiB of changed pages,"
-    " plus 2 MiB for each ms of network-latency-ms above 60, up to 480 MiB, or 2 GiB for a single member; split it"
-    " into smaller transactions"
-)
+# The leader's error for a transaction that exceeds the limit begins with this text, and goes on with the limit's cause.
+TOO_LARGE_TEXT: Final = "the transaction was rolled back because it is too large to replicate: "
+# The leader's error for a writer that waits behind a transaction that it is sending in parts begins with this text.
+BEING_REPLICATED: Final = "database is locked while a large transaction is replicated"
 INCONSISTENT: Final = {
     CORRUPT_INDEX: "an index does not match its table; run REINDEX or drop the index",
     CORRUPT_VTAB: "a virtual table does not match its underlying tables, so rebuild it; to load one, use the output of"
@@ -183,7 +182,8 @@ def from_failure(code: int, text: str, *, changes: bool) -> DbAccessorError:
     if code == ERROR and text in _LEADERSHIP_LOST_MESSAGES and not changes:
         return NotReady(message, code=code)
     if code in (TOO_LARGE, RUNAWAY):
-        return Refused(_TOO_LARGE, code=TOO_LARGE)
+        has_cause = text.startswith(TOO_LARGE_TEXT)
+        return Refused(text if has_cause else f"{TOO_LARGE_TEXT}split it into smaller transactions", code=TOO_LARGE)
     if code == TOO_BIG:
         return Refused(f"{message}; {_TOO_BIG}", code=code)
     if code == READER_ENDED:

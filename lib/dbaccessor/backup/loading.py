@@ -41,8 +41,9 @@ log = logging.getLogger(__name__)
 # One trunk page of the free list can list this many leaves. Other databases wait for one such step at a time.
 STEP_PAGES = 1000
 _RETRY_SECONDS: Final = 120.0
-# The leader counts its page cache against the transaction limit, including the overhead and the pages it has read.
-_USABLE_SHARE: Final = 0.9
+# The leader counts its page cache against the transaction limit, including the overhead and the pages it has read. If
+# its free memory sets the limit, that drops by a quarter as the cache grows.
+_USABLE_SHARE: Final = 0.6
 _RETRYABLE: Final = (errors.NotReady, errors.NotLeader, errors.Indefinite)
 
 

@@ -17,25 +17,16 @@ from pathlib import Path
 from typing import IO, Final
 
 from dbaccessor import errors
+from dbaccessor.backup.log_transactions import Assembler, MissingPart, Transaction
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.dqlite.raft import file_format, snapshot_file
 from dbaccessor.dqlite.raft.file_format import WORD, Listing
-from dbaccessor.sql import values
 
-# A raft entry is a transaction if it is of the kind _COMMAND, and has the type _FRAMES in its first word.
-_COMMAND: Final = 1
-_FRAMES: Final = 2
-_BARRIER: Final = 2  # A kind of entry that changes nothing.
-_IGNORED_TYPES: Final = (1, 3, 4)  # Commands of old versions, which libdqlite skips.
-_FORMAT: Final = 1  # The first byte of a command, and the first word of a snapshot.
-_IS_COMMIT_OFFSET: Final = 12  # Relative to the end of the database name.
-# The page count and page size in a transaction's entry. They follow the database's name and two words that we skip.
-_PAGES: Final = struct.Struct("<IH2x")
+_FORMAT: Final = 1  # The first word of a snapshot.
 # The offsets of the page count and the application id in a database's first page.
 _PAGE_COUNT: Final = slice(28, 32)
 _APPLICATION_ID: Final = slice(68, 72)
 _PART_BYTES: Final = 1 << 20
-_MAX_HEAD_BYTES: Final = 4096  # Enough for any name that SQLite opens.
 
 
 @dataclass(frozen=True)
@@ -61,10 +52,11 @@ def write_marked(directory: Path, into: Path, mark: int) -> Content:
     databases = write_snapshot(directory / snapshot, into) if snapshot else {}
     with contextlib.ExitStack() as stack:
         open_files = {name: stack.enter_context(path.open("r+b")) for name, path in databases.items()}
-        for index, entry in _transactions(directory, listing):
-            if index <= snapshot_index:
+        assembler = stack.enter_context(contextlib.closing(Assembler(into)))
+        for index, kind, entry in _entries(directory, listing):
+            if index <= snapshot_index or (transaction := assembler.add(kind, entry)) is None:
                 continue
-            name, pages = decode(entry)
+            name, pages = transaction
             if name not in open_files:
                 databases[name] = into / f"{len(databases)}.sqlite"
                 open_files[name] = stack.enter_context(databases[name].open("w+b"))
@@ -91,10 +83,10 @@ def write_newest(
     databases = write_snapshot(directory / snapshot, into, only, without) if snapshot else {}
     # Replaying entries that are already in the snapshot is harmless, because all later ones are replayed too.
     segments = [segment for _, last, segment in listing.closed if last > snapshot_index]
-    for segment in (*segments, *(segment for _, segment in listing.opened)):
-        for entry in _intact_transactions(directory / segment):
-            name, pages = decode(memoryview(entry))
-            if only in (None, name) and name not in without:
+    segments += [segment for _, segment in listing.opened]
+    with contextlib.closing(Assembler(into, lambda name: only in (None, name) and name not in without)) as assembler:
+        for segment in segments:
+            for name, pages in _intact_transactions(directory / segment, assembler):
                 path = databases.setdefault(name, into / f"new-{len(databases)}.sqlite")
                 path.touch()
                 with path.open("r+b") as file:
@@ -103,14 +95,18 @@ def write_newest(
     return databases
 
 
-def _intact_transactions(segment: Path) -> Iterator[bytes]:
-    """Yield the transactions of a segment, up to a batch that is torn or damaged."""
+def _intact_transactions(segment: Path, assembler: Assembler) -> Iterator[Transaction]:
+    """Yield the transactions that commit in a segment, up to a batch that is torn or damaged."""
     with segment.open("rb", buffering=0) as file:
         fd = file.fileno()
         for batch in itertools.takewhile(lambda batch: batch.is_whole(fd), file_format.batches(fd)):
             for _, kind, size, offset in batch.entries:
-                if is_transaction(kind, entry := os.pread(fd, size, offset)):
-                    yield entry
+                try:
+                    transaction = assembler.add(kind, os.pread(fd, size, offset))
+                except MissingPart:  # The snapshot has that transaction, or its earlier parts are damaged.
+                    continue
+                if transaction is not None:
+                    yield transaction
 
 
 def write_snapshot(path: Path, into: Path, only: str | None = None, without: Collection[str] = ()) -> dict[str, Path]:
@@ -169,45 +165,14 @@ class _Reader:
                 size -= file.write(self.take(min(size, len(self._rest) or _PART_BYTES)))
 
 
-def _transactions(directory: Path, listing: Listing) -> Iterator[tuple[int, bytes]]:
-    """Yield the index and the content of each entry that is a transaction. Reads only closed segments."""
+def _entries(directory: Path, listing: Listing) -> Iterator[tuple[int, int, bytes]]:
+    """Yield the index, the kind and the content of each entry. Reads only closed segments."""
     for index, _, name in listing.closed:
         with (directory / name).open("rb", buffering=0) as file:
             for batch in file_format.batches(file.fileno()):
                 for _, kind, size, offset in batch.entries:
-                    if is_transaction(kind, entry := os.pread(file.fileno(), size, offset)):
-                        yield index, entry
+                    yield index, kind, os.pread(file.fileno(), size, offset)
                     index += 1
-
-
-def is_transaction(kind: int, entry: bytes | memoryview) -> bool:
-    return kind == _COMMAND and entry[1] == _FRAMES
-
-
-def is_understood(kind: int, entry: bytes | memoryview, page_bytes: int) -> bool:
-    """Return whether the entry's format is recognized. A later libdqlite may write others. Raises ValueError."""
-    if kind != _COMMAND:
-        return kind == _BARRIER or (kind == file_format.CHANGE and entry[:1] == file_format.MEMBERS_VERSION)
-    if len(entry) < WORD.size or entry[0] != _FORMAT:
-        return False
-    if entry[1] != _FRAMES:
-        return entry[1] in _IGNORED_TYPES
-    head = bytes(entry[:_MAX_HEAD_BYTES])
-    _, offset = values.text_at(head, WORD.size)
-    end = values.within(head, offset + 2 * WORD.size + _PAGES.size)
-    count, size = _PAGES.unpack_from(head, end - _PAGES.size)
-    is_complete = head[offset + _IS_COMMIT_OFFSET] == 1 and len(entry) == end + count * (WORD.size + size)
-    return bool(is_complete and size == page_bytes)
-
-
-def decode[Bytes: (bytes, memoryview)](entry: Bytes) -> tuple[str, list[tuple[int, Bytes]]]:
-    """Return the name of the database, and the number and the content of each changed page."""
-    name, offset = values.text_at(bytes(entry[:_MAX_HEAD_BYTES]), WORD.size)
-    offset += 2 * WORD.size
-    count, size = _PAGES.unpack_from(entry, offset)
-    numbers = struct.unpack_from(f"<{count}Q", entry, offset + _PAGES.size)
-    begin = offset + _PAGES.size + count * WORD.size
-    return name, [(number, entry[begin + i * size : begin + (i + 1) * size]) for i, number in enumerate(numbers)]
 
 
 def truncate(file: IO[bytes], page_size: int) -> None:

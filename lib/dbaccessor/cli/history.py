@@ -33,8 +33,7 @@ _PART_BYTES = 4 << 20
 def rebuild(directory: Path, database: str, at: str, work_dir: Path) -> tuple[dict[str, Path], Point]:
     """Write the database and the controller database into `work_dir`. Return their files, and their state's time."""
     requested = _parse_point(at)
-    replay = Replay(directory, database, work_dir)
-    with _reading(directory, requested.time):
+    with _reading(directory, requested.time), contextlib.closing(Replay(directory, database, work_dir)) as replay:
         sampled = moments.choose(directory, requested.time)
         moment = moments.rewind(directory, sampled, requested.log_index) if requested.log_index else sampled
         if moment is None:
@@ -79,8 +78,12 @@ def print_timeline(directory: Path, database: str, query: str | None, start: str
     if not query:
         raise errors.Refused("the query is missing: add one, such as 'SELECT count(*) FROM orders'")
     period = Point(0) if start is None else _parse_point(start), Point(math.inf) if end is None else _parse_point(end)
-    with _reading(directory, period[0].time), tempfile.TemporaryDirectory(prefix="dbaccessor-timeline-") as work_dir:
-        for point, result in timeline.run(Replay(directory, database, Path(work_dir)), directory, query, *period):
+    with (
+        _reading(directory, period[0].time),
+        tempfile.TemporaryDirectory(prefix="dbaccessor-timeline-") as work_dir,
+        contextlib.closing(Replay(directory, database, Path(work_dir))) as replay,
+    ):
+        for point, result in timeline.run(replay, directory, query, *period):
             standard_output.print_line(f"{moments.show_point(point):29}  {plain(result)}")
             standard_output.flush()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ctypes
-import logging
 from collections.abc import Collection
 from typing import Any, Final, NamedTuple
 
@@ -12,14 +11,11 @@ from dbaccessor.dqlite.udf_bindings import FUNCTIONS
 from dbaccessor.dqlite.workarounds import reader_gate, size_limits, snapshot_check
 from dbaccessor.support.sanitize import plain
 
-log = logging.getLogger(__name__)
-
 DECLARATIONS: Final = """
 struct python {
     int (*define_functions)(uintptr_t db);
     int (*admit_reader)(uint64_t client, uint64_t database, unsigned frames);
     int (*check_database)(const char *name, const char *vfs);
-    void (*report_slow_commit)(const char *database, size_t bytes, uint64_t milliseconds);
 };
 struct client_state { uint64_t id; uint64_t read; unsigned frames; bool is_running; };
 struct database_load {
@@ -30,6 +26,7 @@ struct write_lock { uint64_t client, node, milliseconds; char database[136]; cha
 
 void dbaccessor_guard_node(dqlite_node *n, const struct python *callbacks);
 void dbaccessor_set_limits(int64_t memory, int64_t transaction, int64_t database, int64_t value, bool covers_database);
+void dbaccessor_explain_transaction_limit(const char *reason);
 size_t dbaccessor_list_clients(struct client_state *states, size_t capacity);
 void dbaccessor_end_read(uint64_t read);
 size_t dbaccessor_list_write_locks(struct write_lock *locks, size_t capacity);
@@ -85,7 +82,6 @@ class EngineGuards:
             ffi.callback("int(uintptr_t)", FUNCTIONS.attach, error=_INTERNAL_ERROR),
             ffi.callback("int(uint64_t, uint64_t, unsigned)", self._admissions.admit),
             ffi.callback("int(const char *, const char *)", check_database, error=_INTERNAL_ERROR),
-            ffi.callback("void(const char *, size_t, uint64_t)", self._report_slow_commit),
         )
         # Never free the callbacks, not even when the interpreter exits: a running node may still call them.
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(self))
@@ -107,6 +103,7 @@ class EngineGuards:
 
     def apply_limits(self) -> None:
         """Apply the current values in `size_limits` to the clients."""
+        self._c.dbaccessor_explain_transaction_limit(size_limits.commit_reason.encode())
         self._c.dbaccessor_set_limits(
             size_limits.for_statements(),
             size_limits.commit_bytes,
@@ -161,15 +158,6 @@ class EngineGuards:
             if count <= capacity:
                 # Copy each item, because it does not keep its array alive.
                 return [self._ffi.new("struct client_state *", states[n]) for n in range(count)]
-
-    def _report_slow_commit(self, database: Any, size_bytes: int, milliseconds: int) -> None:
-        log.warning(
-            "a transaction of %.0f MiB in database %r took %.1f s to commit, and all later commits had to wait;"
-            " if leases were lost, use smaller transactions or raise lease-seconds",
-            size_bytes / 2**20,
-            self._ffi.string(database).decode(errors="replace"),
-            milliseconds / 1000,
-        )
 
     def _reading_clients(self) -> dict[int, bool]:
         return {client.id: bool(client.read) for client in self.clients()}

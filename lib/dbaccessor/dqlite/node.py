@@ -21,7 +21,7 @@ from dbaccessor import errors, timing
 from dbaccessor.dqlite import kernel_aio, native
 from dbaccessor.dqlite.raft import disk_log, file_format, snapshot_pace
 from dbaccessor.dqlite.raft.disk_log import LastEntry
-from dbaccessor.dqlite.workarounds import node_handle
+from dbaccessor.dqlite.workarounds import node_handle, size_limits
 
 log = logging.getLogger(__name__)
 
@@ -128,6 +128,17 @@ class Node:
                 if self._handle is not None:
                     self._library.c.dbaccessor_pace_snapshots(self._handle, pace.threshold, pace.trailing)
 
+    def set_part_bytes(self, part_bytes: int) -> None:
+        """Replicate each transaction of more than twice this size in parts of this size."""
+        with self._settings_lock:
+            if self._handle is not None:
+                self._library.c.dbaccessor_set_part_pages(self._handle, part_bytes // size_limits.PAGE_BYTES)
+
+    def has_read_parts(self) -> bool:
+        """Return whether the node has applied a part of a transaction since it started."""
+        with self._settings_lock:
+            return self._handle is not None and bool(self._library.c.dbaccessor_has_read_parts(self._handle))
+
     def commit_index(self) -> int | None:
         """Return raft's commit index, or None if the node is not running."""
         with self._settings_lock:
@@ -161,6 +172,7 @@ class Node:
         connect_code = c.dqlite_node_set_connect_func(handle, self._callback, self._library.ffi.NULL)
         yield "setting the connect function", connect_code
         yield "setting the latency", c.dqlite_node_set_network_latency_ms(handle, self._latency_ms)
+        c.dbaccessor_set_part_pages(handle, size_limits.for_part(sends_parts=False) // size_limits.PAGE_BYTES)
         yield "setting the busy timeout", c.dqlite_node_set_busy_timeout(handle, _BUSY_TIMEOUT_MS)
         # Prevent a snapshot during startup. After `recover`, it would get term 1 and so be treated as the oldest one.
         threshold = trailing = snapshot_pace.MAX_KEPT_ENTRIES

@@ -100,8 +100,9 @@ class ClusterView:
         problems |= {m.dqlite_id: Code.DATA_NOT_IN_USE() for m in self.members if self._has_unused_data(m)}
         problems |= {i: Code.LAGGING() for i in self.roles.lagging & self.alive}
         problems |= {i: Code.REFUSING() for i in self.roles.refusing & self.alive}
+        has_parts = any(answer.has_parts for answer in self.running.values())
         for answer in self.answers.values():
-            if answer.dqlite_id in self.alive and (problem := peer_version.find_problem(answer)):
+            if answer.dqlite_id in self.alive and (problem := peer_version.find_problem(answer, has_parts)):
                 problems[answer.dqlite_id] = Code.MEMBER_UNSUPPORTED(detail=problem)
         if (me := self.identity) is not None:
             # A faulty disk may have stopped a member's node. Its controller still reports the cause.

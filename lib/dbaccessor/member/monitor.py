@@ -27,11 +27,12 @@ from dbaccessor.member.proxy.peer_news import PeerNews
 from dbaccessor.member.raft_log_end import LogEnd
 from dbaccessor.member.roster import Roster
 from dbaccessor.member.stall_watch import StallWatch
+from dbaccessor.member.transaction_limit import TransactionLimit
 from dbaccessor.member.waits import Departure, Problems
 from dbaccessor.network.dial import Dialer
 from dbaccessor.network.handshake import Answer, RolesReport
 from dbaccessor.state.disk_health import Disk
-from dbaccessor.state.identity import Identity
+from dbaccessor.state.identity import PARTS_SCHEMA, Identity
 from dbaccessor.state.start_permit import StartPermit
 from dbaccessor.state.store import Store
 from dbaccessor.status import Workers
@@ -62,6 +63,7 @@ class Monitor:
     def __post_init__(self) -> None:
         self._log_end = LogEnd(self.store.data_dir)
         self._stall_watch = StallWatch()
+        self._transaction_limit = TransactionLimit(self.node, self.roster.known, self.disk)
         # The monotonic time since which a leader has reported that this node is not a member. Otherwise infinity.
         self._removed_since = math.inf
         self._had_leader_at = -math.inf
@@ -136,6 +138,9 @@ class Monitor:
             free_pages=self.database_sizes.free_pages,
             being_replaced=self.database_sizes.being_replaced,
             history_since=self.history.status.since,
+            room=self._transaction_limit.room,
+            sends_parts=self.roster.known.members.sends_parts,
+            has_parts=self.roster.known.members.schema >= PARTS_SCHEMA,
             can_shrink=running,
             copied=self._is_copy(),
             gave_up_data=self.identity is None and self.advertisement.cluster.name in self.roster.known.members.held,
@@ -156,6 +161,7 @@ class Monitor:
             self.roster.update_addresses()
         cluster_view = self.cluster_view()
         self.node.record_leader(cluster_view.leader)
+        self._transaction_limit.poll(cluster_view)
         backlog = self.node.terms.backlog if self.node.terms is not None else Backlog()
         self._stall_watch.poll(cluster_view, backlog, self.node.log_indexes())
         await self._watch_raft(cluster_view)

@@ -12,13 +12,11 @@ from concurrent import futures
 from pathlib import Path
 from typing import Any
 
-from dbaccessor import timing
 from dbaccessor.dqlite import local_node, native
 from dbaccessor.dqlite.local_node import LocalNode, Probe
 from dbaccessor.dqlite.node import Node
 from dbaccessor.dqlite.raft.entries import Committed
 from dbaccessor.dqlite.raft.read_index import Indexes
-from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.member import watchdog
 from dbaccessor.member.policy import remedies
 from dbaccessor.member.raft_watch import RaftWatch
@@ -56,7 +54,6 @@ class NodeManager:
         self.terms: Terms | None = None
         self.identity: Identity | None = None  # The identity used for the latest start.
         self._name = ""
-        self._latency_ms = timing.LATENCY_DEFAULT_MS
         self.raft = RaftWatch()
 
     @property
@@ -84,6 +81,14 @@ class NodeManager:
     def stored_index(self) -> int:
         """Return the index of the last entry on the running node's disk, or 0 if that is unknown."""
         return 0 if self._node is None else self._node.stored_index()
+
+    def has_read_parts(self) -> bool:
+        """Return whether the running node has applied a part of a transaction."""
+        return self._node is not None and self._node.has_read_parts()
+
+    def set_part_bytes(self, part_bytes: int) -> None:
+        if self._node is not None:
+            self._node.set_part_bytes(part_bytes)
 
     def log_indexes(self) -> tuple[int, int] | None:
         """Return raft's commit index and last index, or None if no node is running."""
@@ -120,6 +125,7 @@ class NodeManager:
         )
         # Create `Terms` before the node listens, because it has to see every raft message to the node.
         terms = self.terms = Terms(identity.dqlite_id, Indexes(node.commit_index, node.stored_index))
+        terms.has_read_parts = node.has_read_parts
         terms.following.committed = committed or Committed()
         self.identity = identity
         call = self._call(node, node.start)
@@ -138,7 +144,6 @@ class NodeManager:
         terms.begin(node.stored_term)
         self._node = node
         self._name = identity.name
-        self._latency_ms = latency_ms
         self.local = LocalNode(identity.dqlite_id)
         self._silent_since = math.inf
         log.info("node %s is running", identity.name)
@@ -155,8 +160,6 @@ class NodeManager:
             return
         if previous_probe is None or previous_probe.leader != self.probe.leader:
             self.leader_since = time.monotonic()
-        size_limits.commit_bytes = size_limits.for_commit(self._latency_ms, alone=len(self.probe.members) == 1)
-        native.load().guards.apply_limits()
 
     def pace_snapshots(self) -> None:
         """Adjust the timing of the node's next snapshot to its files. This blocks, and any thread may call it."""

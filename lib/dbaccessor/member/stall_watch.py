@@ -2,7 +2,7 @@
 
 The leader measures this, and the other members repeat its report. Without a report, they compare their own views.
 
-A stall is only reported, never acted on, because a bad link cannot be told from a large transaction
+A stall is only reported, never acted on, because a bad link cannot be told from a busy one
 (docs/explanation/failover.md).
 """
 

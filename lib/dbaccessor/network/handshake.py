@@ -126,6 +126,13 @@ class Sighting(msgspec.Struct, frozen=True, rename="kebab"):
     process: str = ""
 
 
+class Room(msgspec.Struct, frozen=True, rename="kebab"):
+    """A member's free memory and disk space. A figure is None if it is unknown."""
+
+    memory_bytes: int | None = None
+    disk_bytes: int | None = None
+
+
 class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     """The response to a Hello: the identity of the responding controller, and the state of its node.
 
@@ -159,6 +166,8 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `being_replaced`: the databases whose programs wait for an import (`dbaccessor.backup.replacement`).
     - `stored_index`: the last index on the node's disk at this moment, or 0 (`dbaccessor.member.history.recorder`).
     - `history_since`: the oldest time in the member's data history, or "".
+    - `room`, `sends_parts`, `has_parts`: the room for a large transaction, whether the member would send one in parts,
+      and whether its log has had such parts (`dbaccessor.member.transaction_limit`).
     - `version`: the release (`dbaccessor.network.peer_version`).
     - `can_shrink`: true while the node runs, because 0.11.0 refuses to work with a node without it.
     - `stall`: set while commits have stalled (`dbaccessor.member.stall_watch`). `local_stall` is this node's own,
@@ -197,6 +206,9 @@ class Answer(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     being_replaced: tuple[str, ...] = ()
     stored_index: int = 0
     history_since: str = ""
+    room: Room | None = None
+    sends_parts: bool = False
+    has_parts: bool = False
     can_shrink: bool = False
     # In the JSON, this field is still called "bereft-at", because 0.11.0 knows only that name.
     log_end_without_leader: LastEntry | None = msgspec.field(default=None, name="bereft-at")

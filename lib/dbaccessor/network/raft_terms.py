@@ -67,6 +67,7 @@ class Terms:
         self._followed_in = 0  # The newest term in which another node has followed this one.
         # Whether the node lacks so much of a leader's log that libdqlite cannot send the missing part.
         self.out_of_reach = False
+        self.has_read_parts: Callable[[], bool] = bool  # Asks the node (`dbaccessor.member.transaction_limit`).
         # How many messages leaders have sent to the node.
         self.spoken = 0
         # The connection on which the leader of the newest term sent its last message. Only the proxy's thread uses it.

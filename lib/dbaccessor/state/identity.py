@@ -13,6 +13,8 @@ from dbaccessor.epoch import Epoch as Epoch
 from dbaccessor.support import decoding, natural_order
 
 SCHEMA = 1
+# The schema of members.json once the node has read a part of a transaction (`dbaccessor.member.transaction_limit`).
+PARTS_SCHEMA = 2
 _NODE_NAME = re.compile(r"(?:controller-)?(.+)-(\d+)", re.DOTALL)
 
 
@@ -103,6 +105,7 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     - `unheard` are the controllers that were added to the list while this node had data, and have not responded since.
     - `moved` has the controllers that this node has followed to another address.
     - `aliases` has the real id of each controller that is listed with its address in place of its id.
+    - `sends_parts` is true if every member was last seen with a version that reads transactions in parts.
     """
 
     generation: int = 0
@@ -118,6 +121,7 @@ class Members(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
     moved: dict[str, Move] = {}
     aliases: dict[str, str] = {}
     restarts: Restarts | None = None
+    sends_parts: bool = False
     schema: int = SCHEMA
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from dbaccessor.state.identity import SCHEMA, DbState, Identity, Journal, Members
+from dbaccessor.state.identity import PARTS_SCHEMA, SCHEMA, DbState, Identity, Journal, Members
 from dbaccessor.support import decoding
 
 log = logging.getLogger(__name__)
@@ -79,9 +79,10 @@ class StateReader:
             return None
         try:
             document = decoding.from_json(raw, dict[str, Any])
-            if document.get("schema", SCHEMA) > SCHEMA:
+            newest = PARTS_SCHEMA if name == MEMBERS else SCHEMA
+            if document.get("schema", SCHEMA) > newest:
                 raise NewerFile(
-                    f"{path} has schema {document['schema']}, but this version supports schema {SCHEMA}: refresh this"
+                    f"{path} has schema {document['schema']}, but this version supports schema {newest}: refresh this"
                     " unit or program"
                 )
             return decoding.convert(document, kind)

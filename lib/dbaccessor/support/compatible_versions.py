@@ -6,12 +6,23 @@ import re
 from typing import Final
 
 OLDEST: Final = "0.11.0"
+FIRST_WITH_PARTS: Final = "0.12.0"
 REMEDY: Final = "stop all members, upgrade them, and start them again"
 
 
 def is_supported(version: str, oldest: str = OLDEST) -> bool:
     """Return whether a process that reports this version may work with this one. An old one may report ""."""
     return _numbers(version) >= _numbers(oldest)
+
+
+def reads_parts(version: str) -> bool:
+    """Return whether this version can read a raft log in which a transaction consists of several entries."""
+    return is_supported(version, FIRST_WITH_PARTS)
+
+
+def lacks_parts(version: str) -> str:
+    """Return the problem with a version that can't, worded to follow the name of whatever runs it."""
+    return f"runs {version}, but the cluster has stored a large transaction that needs {FIRST_WITH_PARTS} or later"
 
 
 def too_old(version: str) -> str:

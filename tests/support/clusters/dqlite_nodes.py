@@ -13,6 +13,7 @@ import os
 import select
 import signal
 import socket
+import subprocess
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
@@ -24,6 +25,7 @@ from dbaccessor.dqlite import engine_guards, node, quorum
 from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.connection import Connection, Member, Role
 from dbaccessor.dqlite.raft import disk_log, new_log
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.network.raft_terms import LocalTerms
 from injection import freezing
 from system import preloaded
@@ -273,7 +275,7 @@ class InProcess(Cluster):
 class Processes(Cluster):
     """Nodes in separate processes on loopback ports, which can be killed, frozen and thawed.
 
-    A change to `latency_ms` applies to nodes that are started afterwards.
+    A change to `latency_ms`, `part_bytes` or `environment` applies to nodes that are started afterwards.
     """
 
     def __init__(self, folder: Path, count: int, *, guarded: bool = True) -> None:
@@ -283,6 +285,8 @@ class Processes(Cluster):
         self.ports = dict(enumerate(_free_ports(count)))
         self.children: dict[int, preloaded.Process] = {}
         self.latency_ms = LATENCY_MS
+        self.part_bytes = size_limits.PART_BYTES
+        self.environment: dict[str, str] = {}
 
     def from_outside(self) -> Processes:
         """Return a second handle to the same nodes, for a client that neither starts nor kills them."""
@@ -303,10 +307,17 @@ class Processes(Cluster):
             "directory": str(self.directory(index)),
             "ports": {self.name(i): self.ports[i] for i in self.ids},
             "latency_ms": self.latency_ms,
+            "part_bytes": self.part_bytes,
             "guarded": self.guarded,
         }
         words = [json.dumps(described)]
-        self.children[index] = preloaded.converse("clusters.dqlite_nodes", words, preloaded.environment())
+        environment = preloaded.environment(**self.environment)
+        if "LD_PRELOAD" in environment:
+            line = [sys.executable, "-m", __name__, *words]
+            pipe = subprocess.PIPE
+            self.children[index] = subprocess.Popen(line, env=environment, stdin=pipe, stdout=pipe, text=True)
+        else:
+            self.children[index] = preloaded.converse(__name__, words, environment)
         assert self._answer(index) == "ready"
         self.running.add(index)
 
@@ -391,6 +402,7 @@ def _run_child(described: dict[str, Any]) -> None:
         latency_ms=described["latency_ms"],
     )
     child.start()
+    child.set_part_bytes(described["part_bytes"])
     print("ready", flush=True)
     if sys.stdin.readline():
         child.stop()

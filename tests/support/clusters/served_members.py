@@ -39,6 +39,12 @@ def serve(*words, variables=(), log=None, through=(), program=(), is_preloaded=F
         return subprocess.Popen(line, env=environment, stdin=nothing, stdout=output, stderr=output)
 
 
+def with_size_limits(**values):
+    """Return a `program` for a member in whose `size_limits` these constants have other values."""
+    imports = "import runpy; from dbaccessor.dqlite.workarounds import size_limits"
+    return "-c", f"{imports}; vars(size_limits).update({values}); runpy.run_module('dbaccessor', run_name='__main__')"
+
+
 def status(directory):
     """Return a member's status document, or {} if the member does not respond."""
     try:
@@ -72,11 +78,14 @@ class Served:
     """A context manager that starts the members, waits until they are healthy, and stops them on exit.
 
     `variables` are added to the members' environment. `commit_paths` requires `has_metrics`. If `log` is given, the
-    members append their warnings to that file.
+    members append their warnings to that file. `program` is as for `serve`, and applies to each later start.
     """
 
-    def __init__(self, root, databases=("main",), packages=(), *, variables=(), has_metrics=False, log=None):
+    def __init__(
+        self, root, databases=("main",), packages=(), *, variables=(), has_metrics=False, log=None, program=()
+    ):
         self.root = root
+        self.program = program
         self._log = log
         self.addresses = [f"127.81.{os.getpid() % 250}.{10 + n}" for n in range(3)]
         self._databases = ",".join(databases)
@@ -114,7 +123,7 @@ class Served:
         variables = {f"DBACCESSOR_{name.upper()}": value for name, value in given.items()}
         variables |= self._variables | more_variables
         level = "warning" if self._log else "error"
-        self._processes[n] = serve("--log-level", level, variables=variables, log=self._log)
+        self._processes[n] = serve("--log-level", level, variables=variables, log=self._log, program=self.program)
 
     def pid(self, n):
         return self._processes[n].pid

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import struct
 
@@ -9,6 +10,8 @@ from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
 
 DEADLINE_SECONDS = 30
+_DUMP = 15
+_FILES = 9
 
 
 class WireLink:
@@ -45,8 +48,24 @@ class WireLink:
 
     def receive_bytes(self) -> tuple[int, bytes]:
         """Return the type and the body of a response that our client cannot decode."""
-        words, kind = struct.unpack("<IB3x", self.stream.recv(8, socket.MSG_WAITALL))
-        return kind, self.stream.recv(8 * words, socket.MSG_WAITALL)
+        with self.stream.makefile("rb", buffering=0) as file:
+            words, kind = struct.unpack("<IB3x", file.read(8))
+            body = bytearray()
+            while len(body) < 8 * words and (data := file.read(8 * words - len(body))):
+                body += data
+        return kind, bytes(body)
+
+    def has_response(self) -> bool:
+        return bool(select.select([self.stream], [], [], 0)[0])
+
+    def dump(self, database: str) -> bytes:
+        """Return the committed pages that the node has in its memory, or b"" if it has no such database."""
+        self.send(_DUMP, database)
+        kind, body = self.receive_bytes()
+        if kind != _FILES:
+            return b""
+        size_at = 8 + (len(database) // 8 + 1) * 8
+        return body[size_at + 8 :][: int.from_bytes(body[size_at : size_at + 8], "little")]
 
     def open(self, database: str):
         self.send(RequestType.OPEN, database, 0, "")

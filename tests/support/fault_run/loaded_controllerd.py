@@ -4,6 +4,8 @@ The clients use the worker's own database handles, like a controller's workers, 
 along with their node. Any outcome that a killed client did not record counts as indefinite. Each start writes a
 separate file. The clients stop once FOLDER/enough exists, and each process creates an `ended-PID` file after its
 clients' last operation.
+
+With an odd seed, every transaction of more than two pages is replicated in parts.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import sys
 from pathlib import Path
 
 from controller import daemon
+from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.member.worker import Worker
 from fault_run.client import KINDS
 
@@ -34,6 +37,8 @@ async def ask(worker: Worker, folder: Path, name: str, seed: int) -> None:
 def main() -> int:
     folder, seed = Path(sys.argv[1]), int(sys.argv[2])
     name = f"inside-{Path(sys.argv[sys.argv.index('--state-dir') + 1]).name}-{os.getpid()}"
+    if seed % 2:
+        size_limits.PART_BYTES = size_limits.PAGE_BYTES
     real_run = Worker.run
 
     async def run(self: Worker) -> None:

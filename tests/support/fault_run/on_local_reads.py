@@ -63,12 +63,16 @@ class Stage:
         is_released = n == 0 or (n > 1 and self._starts[n] % 2 == 0)
         words = self._directory(n), *place, *options, "--database", f"main,{chain.DATABASE}"
         variables = {}
+        program = ()
         if is_released and self._release is not None:
             variables["PYTHONPATH"] = self._release
         else:
             words += "--metrics-listen", bank_client.METRICS_HOST
+            program = served_members.with_size_limits(PART_BYTES=64 << 10)
         log = self.root / f"member-{n}.log"
-        self._members[n] = served_members.serve(*words, variables=variables, log=log, through=self._on_host(n))
+        self._members[n] = served_members.serve(
+            *words, variables=variables, log=log, through=self._on_host(n), program=program
+        )
 
     def start_client(self, n: int) -> None:
         words = self._directory(n), self.root / f"history-{n}.jsonl", self.random.randrange(10**9)

@@ -3,8 +3,10 @@
 All members share the loopback interface, just as the followers share the uplink of a real leader.
 """
 
-import asyncio
 import contextlib
+import math
+import operator
+import re
 import subprocess
 import sys
 import time
@@ -14,7 +16,6 @@ from pathlib import Path
 import dbaccessor
 from clusters import served_members
 from clusters.loopback import Cluster
-from clusters.offline import database
 from dbaccessor import timing
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.raft.file_format import Listing
@@ -143,31 +144,58 @@ def lost_leader(root, is_frozen):
 
 
 def leases_of_controllers(root, mib, mbit):
-    async def insert(cluster):
-        with contextlib.closing(database(cluster, range(3))) as db:
-            await db.run(lambda tx: tx.execute("CREATE TABLE t (id INTEGER PRIMARY KEY, content BLOB)"))
-            await db.run(lambda tx: tx.execute(INSERT_MIB, [mib]))
-            await db.run(lambda tx: tx.execute("INSERT INTO t (content) VALUES ('next')"))
+    """Print how long another database's writer waits during a large transaction, and the members' peak memory."""
 
     def count(metric):
         lines = [line for n in range(3) for line in cluster.metrics(n).splitlines() if not line.startswith("#")]
         return sum(float(line.split()[-1]) for line in lines if metric in line)
 
+    def commit(db):
+        db.execute(INSERT_MIB, [mib])
+        started_at = time.monotonic()
+        db.commit()
+        return time.monotonic() - started_at
+
     renewed, lost = 'lease_renewals_total{result="done"}', "lease_losses_total"
-    with Cluster(root, tls=True) as cluster:
+    with Cluster(root) as cluster, ThreadPoolExecutor(1) as pool, contextlib.ExitStack() as stack:
+        stack.callback(dbaccessor.close_all)
         cluster.metrics_port = 17667
         cluster.form(3)
         cluster.configure(range(3))
         cluster.settled(3)
         wait_until(lambda: count(renewed), "a lease")
+        addresses = [cluster.address(n) for n in range(3)]
+        large, other = (dbaccessor.connect(members=addresses, database=name) for name in ("app-large", "app-other"))
+        for db in (large, other):
+            db.executescript("CREATE TABLE t (id INTEGER PRIMARY KEY, content BLOB)")
         limit_rate(mbit)
         first_term, losses = term(root), count(lost)
+        idle_mib = [anonymous_mib(cluster.pid(n)) for n in range(3)]
 
-        asyncio.run(insert(cluster))
+        transaction = pool.submit(commit, large)
+        waits = []
+        peak_mib = idle_mib
+        renewals = math.inf
+        while not transaction.done() or count(renewed) <= renewals + 6:
+            started_at = time.monotonic()
+            other.execute("REPLACE INTO t VALUES (1, ?)", [len(waits)])
+            other.commit()
+            waits.append(time.monotonic() - started_at)
+            peak_mib = [max(peak_mib[n], anonymous_mib(cluster.pid(n))) for n in range(3)]
+            if transaction.done():
+                renewals = min(renewals, count(renewed))
+            time.sleep(0.05)
 
-        renewals = count(renewed)
-        wait_until(lambda: count(renewed) > renewals + 3, "further renewals")
+        print(f"{mib} MiB at {mbit} Mbit/s: the commit took {transaction.result():.1f} s")
+        print(f"the longest wait of another writer was {max(waits):.2f} s")
+        print("extra memory at the peak, in MiB:", sorted(map(operator.sub, peak_mib, idle_mib)))
+        assert large.execute("SELECT count(*) FROM t").scalar() == 16 * mib
         assert (term(root), count(lost)) == (first_term, losses)
+
+
+def anonymous_mib(pid):
+    """Return the memory of a process without its mapped files, which the kernel can reclaim."""
+    return int(re.search(r"RssAnon:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[1]) >> 10
 
 
 def main():

@@ -46,7 +46,7 @@ _NOT_SHOWN = re.compile(r"\t \d+ \d+ |  File |  <no Python|Thread 0x|Extension m
 
 def advised_bytes(data_bytes: int) -> int:
     """Return the amount of memory that docs/how-to/sizing.md recommends."""
-    return 512 * _MIB + 3 * data_bytes + 5 * heavy_stories.LARGEST_COMMIT_BYTES
+    return 512 * _MIB + 3 * data_bytes + 4 * heavy_stories.LARGEST_COMMIT_BYTES
 
 
 class Run:

@@ -114,24 +114,35 @@ async def resolve(
 
     `caller_identity` comes from the connection on which the transaction ran.
     """
-    retries = route.retries()
-    retries.losses = retry.Losses(limit=math.inf)  # The caller's statement is not sent here.
-    try:
-        counts = await retries.run(_resolve_once, route, mark, caller_identity, retries.deadline)
-    except errors.DbAccessorError as error:
-        log.debug("in doubt: %s", error)
-        raise errors.Indefinite(f"{doubt}; the outcome is unknown: {error}", code=doubt.code) from error
-    log.debug("resolved: %s", "void" if counts is None else "committed")
-    return counts
+    deadline = route.statement_deadline()
+    while True:
+        failures: list[errors.DbAccessorError] = []
+        retries = route.retries()
+        retries.losses = retry.Losses(limit=math.inf)  # The caller's statement is not sent here.
+        try:
+            counts = await retries.run(_resolve_once, route, mark, caller_identity, retries.deadline, failures)
+        except errors.DbAccessorError as error:
+            # A large transaction may take much longer to commit than the usual wait, and this one is probably ours.
+            is_committing = any(errors.BEING_REPLICATED in str(failure) for failure in failures)
+            if is_committing and route.leader_check.now() < deadline:
+                continue
+            log.debug("in doubt: %s", error)
+            raise errors.Indefinite(f"{doubt}; the outcome is unknown: {error}", code=doubt.code) from error
+        log.debug("resolved: %s", "void" if counts is None else "committed")
+        return counts
 
 
-async def _resolve_once(route: Route[Any], mark: Mark, caller_identity: object, deadline: float) -> wire.Result | None:
+async def _resolve_once(
+    route: Route[Any], mark: Mark, caller_identity: object, deadline: float, failures: list[errors.DbAccessorError]
+) -> wire.Result | None:
     connection = await route.acquire(deadline)
     try:
         counts = await _find_mark(route, connection, mark, caller_identity, deadline)
-    except BaseException:
+    except BaseException as error:
         connection.close()
         route.release(connection)
+        if isinstance(error, errors.DbAccessorError):
+            failures.append(error)
         raise
     route.release(connection)
     return counts

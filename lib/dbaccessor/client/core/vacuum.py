@@ -33,7 +33,7 @@ async def attempt(route: Route[Any], database: str, deadline: float) -> None:
         if connection.has_timed_out:
             raise errors.NotReady(f"VACUUM did not finish in time: {error}", code=errors.NOT_RESENT) from error
         if error.code == errors.TOO_LARGE:
-            raise errors.Refused(_explain_size(database), code=error.code) from error
+            raise errors.Refused(_explain_size(database, error), code=error.code) from error
         if error.code == errors.AUTH:
             problem = "the leader's version does not support VACUUM: finish upgrading the members"
             raise errors.Refused(problem, code=error.code) from error
@@ -42,10 +42,12 @@ async def attempt(route: Route[Any], database: str, deadline: float) -> None:
         route.release(connection)
 
 
-def _explain_size(database: str) -> str:
+def _explain_size(database: str, error: errors.DbAccessorError) -> str:
+    limit, has_cause, _ = str(error).removeprefix(errors.TOO_LARGE_TEXT).rpartition("; ")
     return (
-        f"VACUUM changed nothing, because the live data of {database} is too large to replicate in one transaction. To"
-        f" get the space back, stop its writers, and run `dbaccessor export DIRECTORY FILE --database {database}` and"
+        f"VACUUM changed nothing, because the live data of {database} is too large to replicate in one transaction"
+        f"{f' ({limit})' if has_cause else ''}. To get the space back, stop its writers, and run"
+        f" `dbaccessor export DIRECTORY FILE --database {database}` and"
         f" `dbaccessor import DIRECTORY FILE --database {database} --replace`, which also blocks its readers. Under the"
         " charm, copy an application's database with the restore-database action"
     )

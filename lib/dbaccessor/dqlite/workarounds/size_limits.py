@@ -4,20 +4,27 @@
 
 Versions: seen with 1.18.7; the limit of a database was read in its source
 Test: tests/functional/dbaccessor/dqlite/test_sqlite_hooks.py and tests/functional/dbaccessor/dbapi/test_bounds.py
-Remove when: the library splits large transactions, computes offsets in 64 bits, and lets its host limit a connection
+Remove when: the library computes offsets in 64 bits, and lets its host limit a connection
 """
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Mapping
+from typing import Final, NamedTuple
 
-from dbaccessor import timing
-
-# A link of 1 Gbit/s carries a little less than this within an election timeout of 15 latencies.
-COMMIT_BYTES_PER_LATENCY_MS: Final = 2 << 20
-MAX_COMMIT_BYTES: Final = 480 << 20
-# libdqlite stores an entry with one system call, and Linux writes less than 2 GiB in one.
+# The other commits wait for one part at most. A transaction is only split if it has more than two.
+PART_BYTES = 2 << 20
+# After the last part, each member applies the whole transaction without a break, and all other commits wait for that.
+MAX_COMMIT_BYTES: Final = 512 << 20
 MAX_LONE_COMMIT_BYTES: Final = 2 << 30
+# Without parts, a transaction is one message, and the other commits wait for all of it.
+MAX_WHOLE_COMMIT_BYTES: Final = 120 << 20
+# A lack of memory or disk space never lowers the limit below this, so that rows can still be deleted.
+MIN_COMMIT_BYTES: Final = 16 << 20
+# A follower needs memory for the log and the pending pages, and some headroom. The leader needs four copies, but its
+# free memory has already dropped by one when the transaction commits.
+MEMORY_COPIES: Final = 3
+DISK_COPIES: Final = 2  # The log and the next snapshot.
 # The SQL function that returns `commit_bytes`.
 COMMIT_FUNCTION: Final = "ha_controller_commit_limit"
 
@@ -35,21 +42,53 @@ MAX_VALUE_BYTES: Final = 1_000_000_000
 MIN_STATEMENTS_BYTES = 192 << 20
 
 
-def for_commit(latency_ms: int, *, alone: bool) -> int:
-    """Return how many bytes one transaction may change. The node rolls a larger one back.
+class CommitLimit(NamedTuple):
+    """How many bytes one transaction may change, and the end of the error message for a larger one."""
 
-    A transaction is one message to each member, and the member only responds to the leader once it has stored all of
-    it. If that takes longer than an election timeout, the leader steps down, and the outcome is unknown. libdqlite
-    never delivers a message of more than 500 MiB, so such a transaction would block all later ones. The only member of
-    a cluster has a higher limit, because it sends nothing.
+    size_bytes: int
+    reason: str
+
+
+def for_commit(
+    *, alone: bool, sends_parts: bool, free_memory: Mapping[str, int], free_disk: Mapping[str, int]
+) -> CommitLimit:
+    """Return the limit of a transaction. The mappings have the free bytes of the members, by id.
+
+    A follower cannot refuse an entry, so the leader has to refuse whatever some member has no room for.
     """
-    if alone:
-        return MAX_LONE_COMMIT_BYTES
-    return min(MAX_COMMIT_BYTES, COMMIT_BYTES_PER_LATENCY_MS * max(latency_ms, timing.LATENCY_DEFAULT_MS))
+    if not sends_parts:
+        limits = [_limit(MAX_WHOLE_COMMIT_BYTES, " until every member has been upgraded", "finish the upgrade, or ")]
+    else:
+        limits = [_limit(MAX_LONE_COMMIT_BYTES if alone else MAX_COMMIT_BYTES)]
+    for resource, amounts, copies in (("memory", free_memory, MEMORY_COPIES), ("disk space", free_disk, DISK_COPIES)):
+        limits += [
+            _limit(
+                max(MIN_COMMIT_BYTES, free_bytes // copies),
+                f", because member {member} has only {free_bytes >> 20} MiB of free {resource}",
+                f"add {resource} there, or ",
+            )
+            for member, free_bytes in amounts.items()
+        ]
+    return min(limits, key=lambda limit: limit.size_bytes)
+
+
+def _limit(size_bytes: int, cause: str = "", remedy: str = "") -> CommitLimit:
+    reason = f"the limit is {size_bytes >> 20} MiB of changed pages{cause}; {remedy}split it into smaller transactions"
+    return CommitLimit(size_bytes, reason)
+
+
+def for_part(*, sends_parts: bool) -> int:
+    """Return the size of a part. Without `sends_parts`, no transaction within the limit is large enough to be split.
+
+    A larger one may just be committing when the limit drops. It must be split, because libdqlite never delivers a
+    message of more than 500 MiB.
+    """
+    return PART_BYTES if sends_parts else MAX_WHOLE_COMMIT_BYTES
 
 
 # The settings of the node in this process. `dbaccessor.member` sets them, and the node's threads read them.
-commit_bytes = for_commit(timing.LATENCY_DEFAULT_MS, alone=False)
+commit_bytes, commit_reason = for_commit(alone=False, sends_parts=False, free_memory={}, free_disk={})
+is_alone = False
 max_value_mib: int | None = None
 
 
@@ -58,11 +97,11 @@ def for_value(database_bytes: int) -> int:
 
     SQLite's own limit is 1 GB, which a faulty join under `group_concat` can reach with a few megabytes of data. SQLite
     also refuses to read a stored value that exceeds the limit, so the default covers anything that the database
-    contains or that one transaction can write.
+    contains. The only member of a cluster keeps SQLite's limit.
     """
     if max_value_mib is not None:
         return min(MAX_VALUE_BYTES, max_value_mib << 20)
-    return min(MAX_VALUE_BYTES, max(MIN_DEFAULT_VALUE_BYTES, commit_bytes, database_bytes))
+    return MAX_VALUE_BYTES if is_alone else min(MAX_VALUE_BYTES, max(MIN_DEFAULT_VALUE_BYTES, database_bytes))
 
 
 def for_statements() -> int:

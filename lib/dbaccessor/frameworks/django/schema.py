@@ -19,6 +19,7 @@ _USED_BYTES: Final = (
     "SELECT total((SELECT payload + 4 * ncell FROM dbstat WHERE aggregate = TRUE AND name = s.name))"
     " FROM sqlite_schema AS s WHERE tbl_name = ?1 COLLATE NOCASE AND (type = 'table' OR type = 'index' AND ?2)"
 )
+_MORE_ROOM: Final = ", or make sure that every member is upgraded, and has enough free memory and disk space"
 
 
 class SchemaEditor(schema.DatabaseSchemaEditor):
@@ -76,8 +77,8 @@ class SchemaEditor(schema.DatabaseSchemaEditor):
         if 0 < limit < size:
             raise NotSupportedError(
                 f"this migration would copy table {table}, which is {size >> 20} MiB, but a transaction is limited to"
-                f" {limit >> 20} MiB: move the rows to a new model in batches, in a migration with atomic = False, or"
-                " increase network_latency_ms on all members (2 MiB per ms, up to 480 MiB)"
+                f" {limit >> 20} MiB: move the rows to a new model in batches, in a migration with atomic = False"
+                f"{_MORE_ROOM if limit < size_limits.MAX_COMMIT_BYTES else ''}"
             )
 
     def _measure(self, model: Any, *, indexes: bool = True) -> int:

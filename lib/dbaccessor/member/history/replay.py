@@ -14,6 +14,7 @@ from typing import Final
 
 from dbaccessor import errors
 from dbaccessor.backup import archive, live_data, log_content, replacement
+from dbaccessor.backup.log_transactions import Assembler
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.dqlite.raft.recent_entries import RecentEntries
 from dbaccessor.member.history import layout
@@ -36,6 +37,7 @@ class Replay:
         self._files = {name: work_dir / f"{n}.sqlite" for n, name in enumerate(dict.fromkeys((CONTROLLER, database)))}
         self._start: tuple[Path, int] | None = None
         self._position = 0
+        self._assembler = Assembler(work_dir, self._files.__contains__)
 
     @property
     def controller_file(self) -> Path:
@@ -63,8 +65,12 @@ class Replay:
             raise errors.NoDatabase(f"{self._database} was being replaced at that time: choose an earlier or later one")
         return path
 
+    def close(self) -> None:
+        self._assembler.close()
+
     def _load_snapshot(self, moment: Moment) -> None:
         self._start = None
+        self._assembler.close()
         snapshot = layout.Log.of(moment.directory).snapshot_file(moment.snapshot)
         for name, path in self._files.items():
             path.write_bytes(b"")
@@ -79,12 +85,10 @@ class Replay:
         with contextlib.ExitStack() as stack:
             files = {name: stack.enter_context(path.open("r+b", buffering=0)) for name, path in self._files.items()}
             for entry in self._entries(moment):
-                if not log_content.is_understood(entry.kind, entry.data, archive.PAGE_BYTES):
-                    raise ValueError(f"log entry {entry.log_index} has an unknown format")
-                if log_content.is_transaction(entry.kind, entry.data):
-                    name, pages = log_content.decode(entry.data)
-                    for number, page in pages if name in files else ():
-                        if os.pwrite(files[name].fileno(), page, (number - 1) * len(page)) != len(page):
+                if (transaction := self._assembler.add(entry.kind, entry.data)) is not None:
+                    descriptor = files[transaction.database].fileno()
+                    for number, page in transaction.pages:
+                        if os.pwrite(descriptor, page, (number - 1) * len(page)) != len(page):
                             raise OSError(f"{self._work_dir} has no room for the database")
             for file in files.values():
                 log_content.truncate(file, archive.PAGE_BYTES)

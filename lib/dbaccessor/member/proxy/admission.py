@@ -69,7 +69,7 @@ def check_hello(hello: Hello, own: Answer, peer: Peer | None = None, departed: C
         return Refusal("not-running", "this node's database is not running")
     if peer is not None and (refusal := check_departed(hello, own, peer, departed)):
         return refusal
-    return _check_version(hello)
+    return _check_version(hello) or _check_parts(hello, own)
 
 
 def _check_version(hello: Hello) -> Refusal | None:
@@ -80,6 +80,22 @@ def _check_version(hello: Hello) -> Refusal | None:
         return Refusal("version", f"member {hello.controller_id} {problem}: {compatible_versions.REMEDY}")
     remedy = f"upgrade the program's or charm's copy to {compatible_versions.OLDEST} or later"
     return Refusal("version", f"the client's dbaccessor is too old: {remedy}")
+
+
+def _check_parts(hello: Hello, own: Answer) -> Refusal | None:
+    """Keep the log from a member or a backup command that would misread it. An older client only sends SQL."""
+    if compatible_versions.reads_parts(hello.version):
+        return None
+    is_joining = hello.request is not None and hello.request.operation == "join"
+    if own.has_parts and (is_joining or hello.purpose in ("raft", "copy")):
+        return Refusal("version", f"the caller {compatible_versions.lacks_parts(hello.version)}: upgrade it")
+    # Such a command would also save a database as empty while it is being replaced, which needs upgraded members too.
+    if own.sends_parts and hello.purpose == "copy" and not hello.dqlite_id:
+        needed = compatible_versions.FIRST_WITH_PARTS
+        return Refusal(
+            "version", f"the command has version {hello.version}, but upgraded members need {needed} or later"
+        )
+    return None
 
 
 def is_old_client(hello: Hello, refusal: Refusal) -> bool:

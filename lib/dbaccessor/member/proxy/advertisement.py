@@ -127,6 +127,7 @@ class Advertisement:
         dialer.dropped = state.dropped
         dialer.changes = state.changes
         self._raft_dialer.restarts = state.restarts
+        self._raft_dialer.has_parts = state.has_parts
         self._update_caller()
 
     def publish_sightings(self, sightings: Iterable[Sighting]) -> None:

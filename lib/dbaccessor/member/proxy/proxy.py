@@ -372,6 +372,8 @@ class Proxy:
         hello = connection.hello
         peer = connection.peer
         answer = msgspec.structs.replace(answer, barred=self.facts.barred)  # A process may have been barred meanwhile.
+        if (terms := self._terms_of(answer.dqlite_id)) is not None and terms.has_read_parts():
+            answer = msgspec.structs.replace(answer, has_parts=True)  # The worker notices that only in its next step.
         refusal = admission.check_hello(hello, answer, peer, self.departed)
         if refusal is None and hello.purpose in CLIENT_PURPOSES:
             limit_reason = f"this node has reached its limit of {_MAX_CLIENTS} clients"
@@ -387,7 +389,7 @@ class Proxy:
             answer = msgspec.structs.replace(answer, entry=entry)
         if refusal is None and hello.purpose == "identity" and hello.controller_id:
             answer = self.admitted.add_locks(answer)
-            if (terms := self._terms_of(answer.dqlite_id)) is not None:
+            if terms is not None:
                 answer = msgspec.structs.replace(answer, stored_index=terms.indexes.read_stored())
         code, reason = refusal or ("", "")
         response = msgspec.structs.replace(answer, accepted=refusal is None, reason=reason, code=code)

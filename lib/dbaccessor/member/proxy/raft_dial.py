@@ -29,7 +29,7 @@ from dbaccessor.network.dial import Dialer, DialError, RefusedByPeer
 from dbaccessor.network.tls.cert_files import BadCredentials
 from dbaccessor.network.tls_stream import Stream
 from dbaccessor.state.identity import controller_of
-from dbaccessor.support import transports
+from dbaccessor.support import compatible_versions, transports
 
 # The pause between connection attempts to a peer that was still reachable a moment ago.
 _PERSIST_PAUSE_SECONDS: Final = 0.05
@@ -63,7 +63,9 @@ class RaftDialer:
         self._watch = watch
         self._thread = thread
         self._closing = threading.Event()
-        self.restarts: tuple[LastEntry, ...] = ()  # `Advertisement` replaces this.
+        # `Advertisement` replaces these two.
+        self.restarts: tuple[LastEntry, ...] = ()
+        self.has_parts = False
         self.dead_links = DeadLinks()
         # The process at the other end of each open connection. Only the proxy's thread may use this.
         self.processes: dict[asyncio.Task[None], str] = {}
@@ -137,6 +139,8 @@ class RaftDialer:
                 header = await stream.read_exactly(handshake.HEADER.size)
                 body = await stream.read_exactly(handshake.body_length(header))
             answer = dialer.check_answer(hello, body, stream.socket, peer)
+            if self.has_parts and not compatible_versions.reads_parts(answer.version):
+                raise DialError(f"member {answer.controller_id} {compatible_versions.lacks_parts(answer.version)}")
             # Otherwise the kernel would keep sending a dead leader's buffered data, which counts as its heartbeats.
             transports.reset_on_close(stream.socket, enabled=True)
         except BaseException:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from dbaccessor.backup import log_content, replacement
+from dbaccessor.backup.log_transactions import Assembler
 from dbaccessor.client.aio.namespaces import CONTROLLER
 from dbaccessor.client.local_reads import shared_state
 from dbaccessor.dqlite.raft import file_format, membership, snapshot_file
@@ -53,6 +54,7 @@ class Replica:
         self._raft_dir = raft_dir
         self._before_write = before_write
         self._log_tail = LogTail(raft_dir, position=0, recent=recent)
+        self._assembler = Assembler(folder, _belongs_in_replica, lambda size: before_write(size, len(self.files)))
 
     @property
     def size_bytes(self) -> int:
@@ -92,15 +94,12 @@ class Replica:
         changes: _Changes = {}
         merged_pages = 0
         for entry in self._log_tail.read(term, last_index):
-            if not log_content.is_understood(entry.kind, entry.data, wal_file.PAGE_BYTES):
-                raise ValueError(f"log entry {entry.log_index} has an unknown format: install a tested libdqlite")
-            if entry.kind == file_format.CHANGE:
+            if (transaction := self._assembler.add(entry.kind, entry.data)) is not None:
+                changes.setdefault(transaction.database, {}).update(transaction.pages)
+                merged_pages += len(transaction.pages)
+            elif entry.kind == file_format.CHANGE:
                 self.voters = membership.voters_in(bytes(entry.data))
                 self.members_index = entry.log_index
-            elif log_content.is_transaction(entry.kind, entry.data):
-                database, pages = log_content.decode(entry.data)
-                changes.setdefault(database, {}).update(pages)
-                merged_pages += len(pages)
             if merged_pages >= _MAX_MERGED_PAGES:
                 self._commit(changes)
                 changes = {}
@@ -117,6 +116,7 @@ class Replica:
         """Delete the files. A running query can still read them until it ends."""
         shutil.rmtree(self.folder, ignore_errors=True)
         self._log_tail.close()
+        self._assembler.close()
         while self.files:
             _, file = self.files.popitem()
             file.close()
@@ -131,7 +131,7 @@ class Replica:
                 pages[wal_file.FIRST_PAGE] = replacement.for_replica(pages[wal_file.FIRST_PAGE])
             if database in self.files:
                 self.files[database].commit(pages)
-            elif _belongs_in_replica(database):
+            else:
                 self._before_write(0, len(self.files) + 1)
                 if database in self._closed:
                     self._reopen(database, pages)

@@ -52,17 +52,17 @@ async def running(statement) -> AsyncIterator[asyncio.Task]:
 
 def test_the_default_length_covers_every_stored_value_and_no_more(nodes: InProcess, monkeypatch):
     monkeypatch.setattr(size_limits, "MIN_DEFAULT_VALUE_BYTES", MIB)
-    monkeypatch.setattr(size_limits, "commit_bytes", MIB)
+    monkeypatch.setattr(size_limits, "is_alone", False)
     nodes.found()
 
     async def story() -> None:
         async with client(nodes) as early:
-            size_limits.commit_bytes = 8 * MIB
+            size_limits.is_alone = True
             native.load().guards.apply_limits()
             async with client(nodes, writes=True) as writer:
                 await writer.execute("INSERT INTO t VALUES (zeroblob(?))", (3 * MIB,))
             assert (await early.query("SELECT b FROM t")).scalar() == bytes(3 * MIB)
-        size_limits.commit_bytes = MIB
+        size_limits.is_alone = False
         native.load().guards.apply_limits()
         async with client(nodes) as late:
             assert (await late.query("SELECT b FROM t")).scalar() == bytes(3 * MIB)

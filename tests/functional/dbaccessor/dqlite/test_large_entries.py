@@ -1,4 +1,4 @@
-"""Large log entries, which the engine encodes in its thread pool and applies without a second copy."""
+"""Transactions of several MiB, whose entries the engine writes in its thread pool and applies without a second copy."""
 
 import asyncio
 import contextlib

@@ -2,7 +2,6 @@
 
 import pytest
 
-from message_facts import has_facts
 from system import private_network
 
 pytestmark = pytest.mark.needs("tc")
@@ -15,17 +14,14 @@ def play(scenario, root, *numbers):
     return output
 
 
-def test_slow_entry_causes_a_warning_but_no_election(tmp_path):
-    # The commit takes more than three seconds, even if one follower gets the whole link.
-    output = play("large_entry", tmp_path, 10, 25)
-
-    (warning,) = [line for line in output.splitlines() if "had to wait" in line]
-    assert has_facts(warning, "10 MiB", "'main'", "lease-seconds")
+def test_slow_entry_causes_no_election(tmp_path):
+    # This is too small to be split, and takes more than two seconds even if one follower gets the whole link.
+    play("large_entry", tmp_path, 3, 10)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize(("mib", "mbit"), [(64, 100), (100, 1000)])
-def test_very_large_entry_causes_no_election(tmp_path, mib, mbit):
+def test_very_large_transaction_causes_no_election(tmp_path, mib, mbit):
     assert "degraded" not in play("large_entry", tmp_path, mib, mbit)
 
 
@@ -42,5 +38,7 @@ def test_leader_that_fails_during_a_message_is_replaced(tmp_path, failure):
 
 
 @pytest.mark.long
-def test_leases_survive_a_transaction_within_the_documented_limit(tmp_path):
-    play("leases_of_controllers", tmp_path, 14, 100)
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("mbit", [100, 1000])
+def test_leases_survive_a_transaction_at_the_limit(tmp_path, mbit):
+    play("leases_of_controllers", tmp_path, 480, mbit)

@@ -1,12 +1,18 @@
 """Members of the previous release are upgraded one at a time. Older ones are refused until all have stopped."""
 
 import asyncio
+import subprocess
+import sys
 
 import pytest
 
 import dbaccessor
+from clusters import parts
 from clusters.embedded_members import Members
 from dbaccessor import dbapi, errors
+from dbaccessor.dqlite.workarounds import size_limits
+from dbaccessor.state.identity import PARTS_SCHEMA
+from dbaccessor.state.store import Store
 from dbaccessor.support import compatible_versions
 from message_facts import has_facts, with_facts
 from samples import releases
@@ -101,3 +107,79 @@ def test_an_older_member_that_returns_is_shut_out_and_the_others_keep_serving(tm
         assert [members.wait_for_status(n, is_healthy)["cluster"]["epoch"] for n in range(3)] == [epoch] * 3
         assert db.execute("SELECT n FROM t").fetchall() == [(1,), (2,)]
         assert not list(members.root.glob("*/aside"))
+
+
+LARGE = "REPLACE INTO t (rowid, n) VALUES (1, randomblob(6 << 20))"
+
+
+def run_released(released, *words):
+    line = [sys.executable, "-m", "dbaccessor", *map(str, words)]
+    return subprocess.run(
+        line, env={"PYTHONPATH": str(released)}, capture_output=True, text=True, timeout=90, check=False
+    )
+
+
+def commit_limit(db):
+    return db.execute(f"SELECT {size_limits.COMMIT_FUNCTION}()").scalar()
+
+
+@pytest.mark.parametrize("released", [releases.PREVIOUS], indirect=True)
+def test_a_member_can_go_back_until_a_transaction_has_been_sent_in_parts(tmp_path, released):
+    def restart(n, library=None):
+        members.kill(n)
+        members.start(n, library=library)
+        assert members.said(n) == "ready"
+        for other in range(3):
+            members.wait_for_status(other, is_healthy)
+
+    def has_parts():
+        return any(frames.part for n in range(3) for frames in parts.in_log(members.root / str(n) / "dqlite"))
+
+    with Members(tmp_path / "members") as members:
+        members.form()
+        db = members.connect(autocommit=True)
+        db.execute("CREATE TABLE t (n)")
+        members.wait_for_status(0, lambda _: commit_limit(db) > size_limits.MAX_WHOLE_COMMIT_BYTES)
+        assert "0.12.0 or later" in run_released(released, "backup", members.root / "0", tmp_path / "early.tar").stderr
+
+        restart(2, released)
+        members.wait_for_status(0, lambda _: commit_limit(db) == size_limits.MAX_WHOLE_COMMIT_BYTES)
+        db.execute(LARGE)
+        assert not has_parts()
+        assert run_released(released, "backup", members.root / "0", tmp_path / "mixed.tar").returncode == 0
+
+        restart(2)
+        members.wait_for_status(0, lambda _: commit_limit(db) > size_limits.MAX_WHOLE_COMMIT_BYTES)
+        members.kill(2)  # It stays unaware of the parts, so only the others can keep the old version out.
+        db.execute(LARGE)
+        assert has_parts()
+
+        backup = run_released(released, "backup", members.root / "0", tmp_path / "late.tar")
+        assert has_facts(backup.stderr, releases.PREVIOUS, "0.12.0 or later")
+        assert not (tmp_path / "late.tar").exists()
+        members.run_program("db.execute('INSERT INTO t VALUES (2)')", library=released)
+        old_program = f"import dbaccessor; dbaccessor.connect({str(members.root / '0')!r}).execute('SELECT 1 FROM t')"
+        subprocess.run([sys.executable, "-c", old_program], env={"PYTHONPATH": str(released)}, check=True, timeout=60)
+
+        members.start(2, library=released)
+        members.wait_for_status(0, lambda status: "needs 0.12.0 or later" in str(status["cluster"]))
+        db.execute(LARGE)
+        assert not any(frames.part for frames in parts.in_log(members.root / "2" / "dqlite"))
+        restart(2)
+
+        members.wait_for_status(2, lambda _: Store(members.root / "2").recorded_members().schema == PARTS_SCHEMA)
+        members.kill(2)
+        members.start(2, library=released)
+        assert has_facts(members.said(2), "members.json", "schema 2")
+        restart(2)
+        assert db.execute("SELECT length(n) FROM t").fetchall() == [(6 << 20,), (1,)]
+        assert not list(members.root.glob("*/aside"))
+
+        members.kill(0, 1, 2)
+        for file in members.root.glob("*/members.json"):
+            file.write_text(file.read_text().replace('"schema": 2', '"schema": 1'))
+        restore = run_released(released, "restore", members.root / "0", tmp_path / "mixed.tar", "--put-aside")
+        assert restore.returncode == 0, restore.stderr
+        members.form(library=released)
+        assert all(members.wait_for_status(n, is_healthy) for n in range(3))
+        assert members.connect().execute("SELECT length(n) FROM t").fetchall() == [(6 << 20,)]

@@ -78,8 +78,8 @@ def changed(self, term, last):
     ),
     Change(
         "the replica for local reads skips an entry that it does not understand",
-        "dbaccessor.backup.log_content:is_understood",
-        "lambda kind, entry, page_bytes: True",
+        "dbaccessor.backup.log_transactions:_decode",
+        "lambda kind, entry: _decode_frames(entry) if kind == _COMMAND and entry[:2] == b'\\1\\2' else None",
         "tests/unit/dbaccessor/member/replica/test_applier.py::test_an_entry_of_a_later_libdqlite_ends_the_replica",
     ),
 )

@@ -7,19 +7,43 @@ import pytest
 from dbaccessor import errors
 from dbaccessor.dqlite.raft import protocol
 from dbaccessor.dqlite.workarounds import size_limits
+from message_facts import has_facts
+
+MIB = 1 << 20
+PLENTY = {"a": 1 << 40, "b": 1 << 40}
 
 
-@pytest.mark.parametrize(("latency_ms", "mib"), [(1, 120), (60, 120), (61, 122), (240, 480), (1000, 480)])
-def test_the_limit_grows_with_the_latency_and_fits_into_one_message(latency_ms: int, mib: int):
-    assert size_limits.for_commit(latency_ms, alone=False) == mib << 20 < protocol.MAX_PAYLOAD
+def limit(*, alone=False, sends_parts=True, memory=PLENTY, disk=PLENTY):
+    return size_limits.for_commit(alone=alone, sends_parts=sends_parts, free_memory=memory, free_disk=disk)
 
 
-def test_the_error_names_the_limit():
-    told = str(errors.from_failure(errors.TOO_LARGE, "constraint failed", changes=True))
+@pytest.mark.parametrize(
+    ("arguments", "mib", "facts"),
+    [
+        ({}, 512, ()),
+        ({"alone": True}, 2048, ()),
+        ({"sends_parts": False}, 120, ("upgrade",)),
+        ({"memory": {"a": 900 * MIB, "b": 300 * MIB}}, 100, ("member b", "300 MiB of free memory")),
+        ({"memory": {"a": 900 * MIB}, "disk": {"a": 80 * MIB}}, 40, ("member a", "80 MiB of free disk space")),
+        ({"alone": True, "memory": {"a": 0}}, 16, ("member a", "memory")),
+    ],
+)
+def test_the_lowest_limit_applies_and_names_its_cause(arguments, mib, facts):
+    size_bytes, reason = limit(**arguments)
 
-    for size in (
-        size_limits.for_commit(1, alone=False),
-        size_limits.COMMIT_BYTES_PER_LATENCY_MS,
-        size_limits.MAX_COMMIT_BYTES,
-    ):
-        assert f" {int(size) >> 20} MiB" in told
+    assert size_bytes == mib * MIB
+    assert has_facts(reason, f"{mib} MiB", *facts)
+
+
+def test_without_parts_nothing_within_the_limit_is_split_and_nothing_is_too_large_for_a_message():
+    largest_whole_bytes = 2 * size_limits.for_part(sends_parts=False)
+
+    assert limit(sends_parts=False).size_bytes < largest_whole_bytes < protocol.MAX_PAYLOAD
+
+
+@pytest.mark.parametrize("code", [errors.TOO_LARGE, errors.RUNAWAY])
+def test_the_error_has_the_leaders_reason_if_it_gives_one(code):
+    reason = limit(disk={"b": 80 * MIB}).reason
+
+    assert reason in str(errors.from_failure(code, errors.TOO_LARGE_TEXT + reason, changes=True))
+    assert has_facts(str(errors.from_failure(code, "constraint failed", changes=True)), "too large", "split")

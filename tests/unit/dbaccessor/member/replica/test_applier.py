@@ -175,7 +175,7 @@ def test_an_entry_of_a_later_libdqlite_ends_the_replica(running: Applier, tmp_pa
         log.write(creation("known") + creation("later", **novelty))
     running.terms.indexes.committed = 1, 4
 
-    until(lambda: "entry 4 has an unknown format" in running.reason and not (tmp_path / shared_state.FOLDER).exists())
+    until(lambda: "log has an unknown format" in running.reason and not (tmp_path / shared_state.FOLDER).exists())
 
 
 def test_a_segment_of_a_later_libdqlite_ends_the_replica(running: Applier, tmp_path: Path):
