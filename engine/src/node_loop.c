@@ -54,3 +54,9 @@ EXPORT void dbaccessor_pace_snapshots(dqlite_node *node, unsigned threshold, uns
 	__atomic_store_n(&node->raft.snapshot.trailing, trailing, __ATOMIC_SEQ_CST);
 	__atomic_store_n(&node->raft.snapshot.threshold, threshold, __ATOMIC_SEQ_CST);
 }
+
+/* Any thread may call this too. No database can be checkpointed while it is true. */
+EXPORT bool dbaccessor_is_taking_snapshot(const dqlite_node *node)
+{
+	return __atomic_load_n(&node->raft.snapshot.pending.term, __ATOMIC_SEQ_CST) != 0;
+}

@@ -128,6 +128,10 @@ class Node:
                 if self._handle is not None:
                     self._library.c.dbaccessor_pace_snapshots(self._handle, pace.threshold, pace.trailing)
 
+    def is_taking_snapshot(self) -> bool:
+        with self._settings_lock:
+            return self._handle is not None and bool(self._library.c.dbaccessor_is_taking_snapshot(self._handle))
+
     def set_part_bytes(self, part_bytes: int) -> None:
         """Replicate each transaction of more than twice this size in parts of this size."""
         with self._settings_lock:

@@ -82,6 +82,9 @@ class NodeManager:
         """Return the index of the last entry on the running node's disk, or 0 if that is unknown."""
         return 0 if self._node is None else self._node.stored_index()
 
+    def is_taking_snapshot(self) -> bool:
+        return self._node is not None and self._node.is_taking_snapshot()
+
     def has_read_parts(self) -> bool:
         """Return whether the running node has applied a part of a transaction."""
         return self._node is not None and self._node.has_read_parts()

@@ -266,6 +266,7 @@ class Parts:
             hand_over=functools.partial(self.commands.transfer_leadership, is_urgent=True),
             restart=self.commands.restart_node,
             on_relief=self.metrics.count_wal_relief,
+            is_taking_snapshot=self.node.is_taking_snapshot,
         )
 
     def _create_reports(self, request_hook: Callable[[], None] | None, workers: Callable[[], Workers]) -> None:

@@ -8,6 +8,8 @@ The log also grows while short reads constantly overlap. Every node then needs m
 stays long therefore hands leadership to another voter. In a cluster of one or two controllers, there is often no other
 voter that can take over. In that case the node is restarted instead, but only once the log reaches `HUGE_FRAMES`.
 
+A snapshot blocks checkpoints too, on every node, so growth during one is no reason for a handover.
+
 A handover requires the other voters to form a majority on their own. A node that would fail to start again, for example
 because its certificate has expired, is never restarted.
 
@@ -59,6 +61,7 @@ class WalWatch:
         hand_over: Callable[[], Awaitable[str | None]],
         restart: Callable[[], Awaitable[None]],
         on_relief: Callable[[str], None],
+        is_taking_snapshot: Callable[[], bool] = bool,
     ) -> None:
         self.frames: int | None = None
         self._guards = guards
@@ -66,6 +69,7 @@ class WalWatch:
         self._hand_over = hand_over
         self._restart = restart
         self._on_relief = on_relief
+        self._is_taking_snapshot = is_taking_snapshot
         self._is_leader = False
         self._growth_polls = 0
         # The tokens of the reads that were ended since the log became long, each with the log's length at that time.
@@ -91,7 +95,7 @@ class WalWatch:
             self._ended.clear()
         elif self._handle_slow_reads(frames, has_grown=frames > before):
             self._growth_polls = 0
-        elif frames > before:
+        elif frames > before and not self._is_taking_snapshot():
             self._growth_polls += 1
         now = asyncio.get_running_loop().time()
         if self._growth_polls < _POLLS or now < self._not_before:

@@ -36,6 +36,7 @@ def watched(
     leads: Callable[[], bool | None] = lambda: True,
     looks: int = 10,
     pause: float = 0.0,
+    is_taking_snapshot: bool = False,
 ) -> tuple[list[str], Any]:
     """Return the actions of a watch that saw these lengths, and then one more frame at each poll."""
     done: list[str] = []
@@ -49,7 +50,7 @@ def watched(
     async def restart_node() -> None:
         done.append("stopped")
 
-    watch = WalWatch(Told(*lengths), leads, transfer_leadership, restart_node, done.append)
+    watch = WalWatch(Told(*lengths), leads, transfer_leadership, restart_node, done.append, lambda: is_taking_snapshot)
 
     async def story() -> None:
         for _ in range(looks):
@@ -78,6 +79,11 @@ def test_slow_reads_that_cannot_be_aborted_cause_a_handover_once_the_wal_has_dou
 
     assert watched(HUGE_FRAMES)[0] == ["reader"]
     assert watched(HUGE_FRAMES, 2 * HUGE_FRAMES)[0] == ["reader", "handover"]
+
+
+@pytest.mark.parametrize("heir", ["controller-1-2", ""])
+def test_growth_during_a_snapshot_causes_no_action(heir: str):
+    assert watched(HUGE_FRAMES, heir=heir, is_taking_snapshot=True)[0] == []
 
 
 def test_persistently_long_wal_causes_one_handover():
