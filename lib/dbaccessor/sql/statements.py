@@ -355,5 +355,6 @@ def _check_common_tables(tokens: Sequence[Token]) -> None:
 def _uses_schema(verb: str, tokens: Sequence[Token]) -> bool:
     """Return whether the statement may name something in the schema."""
     if verb in ("SELECT", "VALUES"):
-        return any(token.is_word("FROM", "IN") for token in tokens)
+        # Python would swallow a KeyboardInterrupt that arrives while it closes an unfinished generator.
+        return bool([token for token in tokens if token.is_word("FROM", "IN")])
     return verb not in ("SAVEPOINT", "RELEASE", "ROLLBACK")
