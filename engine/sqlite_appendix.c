@@ -8,11 +8,13 @@ int dbaccessor_peek_autocommit(sqlite3 *db)
 }
 
 /* Return the memory of the main database's page cache during a write transaction, and 0 outside one. This takes no
- * lock and allocates nothing, so the allocator may call it on the thread that runs the connection's statement. */
+ * lock and allocates nothing, so the allocator may call it on the thread that runs the connection's statement.
+ *
+ * A database can have many private transactions, so their pages count as ordinary memory. */
 sqlite3_int64 dbaccessor_written_bytes(sqlite3 *db)
 {
 	Btree *btree = db->aDb[0].pBt;
-	if (sqlite3BtreeTxnState(btree) != SQLITE_TXN_WRITE) {
+	if (sqlite3BtreeTxnState(btree) != SQLITE_TXN_WRITE || db->isPrivate) {
 		return 0;
 	}
 	Pager *pager = sqlite3BtreePager(btree);
@@ -307,4 +309,81 @@ int dbaccessor_truncate_pages(sqlite3 *db, sqlite3_int64 count)
 	shared->bDoTruncate = 1;
 	shared->incrVacuum = 1; /* The commit must not apply the auto_vacuum mode of the former content. */
 	return update_header(db, (Pgno)count, get4byte(shared->pPage1->aData + 40));
+}
+
+/* See patches/sqlite/0040. Return false, and change nothing, while a write transaction is open. */
+int dbaccessor_set_private(sqlite3 *db, int is_private)
+{
+	for (int n = 0; n < db->nDb; n++) {
+		if (sqlite3BtreeTxnState(db->aDb[n].pBt) == SQLITE_TXN_WRITE) {
+			return 0;
+		}
+	}
+	db->isPrivate = sqlite3BtreePager(db->aDb[0].pBt)->isPrivate = is_private != 0;
+	return 1;
+}
+
+/* See patches/sqlite/0041. `choose` gets the table's root page. */
+void dbaccessor_choose_rowids(sqlite3 *db, int (*choose)(void *, sqlite3_stmt *, unsigned, sqlite3_int64 *), void *data)
+{
+	db->xNewRowid = choose;
+	db->pNewRowidArg = data;
+}
+
+/* Return the version of the schema that the connection has loaded. */
+unsigned dbaccessor_schema_version(sqlite3 *db)
+{
+	return (unsigned)db->aDb[0].pSchema->schema_cookie;
+}
+
+/* Return whether this running statement uses the database, and is not one that a module or a function runs. */
+int dbaccessor_is_callers_access(sqlite3_stmt *statement)
+{
+	const Vdbe *machine = (const Vdbe *)statement;
+	return machine->bIsReader && machine->db->nVdbeExec == 1 && machine->db->pParse == 0;
+}
+
+/* The first parameter has the number 0. */
+sqlite3_value *dbaccessor_bound_value(sqlite3_stmt *statement, int number)
+{
+	return &((Vdbe *)statement)->aVar[number];
+}
+
+/* Return the extended result code of a statement that has just halted. A query changes 0 rows. */
+int dbaccessor_outcome(sqlite3_stmt *statement, const char **message, sqlite3_int64 *changed_rows)
+{
+	const Vdbe *machine = (const Vdbe *)statement;
+	*message = machine->rc == SQLITE_OK || machine->zErrMsg == 0 ? "" : machine->zErrMsg;
+	*changed_rows = machine->changeCntOn ? machine->db->nChange : 0;
+	return machine->rc;
+}
+
+static int has_volatile_function(const VdbeOp *ops, int count)
+{
+	/* Modules overload functions with ephemeral ones, and our own are direct-only. */
+	const u32 repeatable = SQLITE_FUNC_BUILTIN | SQLITE_FUNC_CONSTANT | SQLITE_FUNC_EPHEM | SQLITE_FUNC_DIRECT;
+	for (const VdbeOp *op = ops; op < ops + count; op++) {
+		if (op->opcode == OP_Function && (op->p4.pCtx->pFunc->funcFlags & repeatable) == 0) {
+			return 1;
+		}
+	}
+	return 0;
+}
+
+/* Return whether the statement can call a function that is neither built in nor deterministic, such as Django's RAND. */
+int dbaccessor_is_volatile(sqlite3_stmt *statement)
+{
+	const Vdbe *machine = (const Vdbe *)statement;
+	int is_volatile = has_volatile_function(machine->aOp, machine->nOp);
+	for (const SubProgram *trigger = machine->pProgram; trigger != 0; trigger = trigger->pNext) {
+		is_volatile |= has_volatile_function(trigger->aOp, trigger->nOp);
+	}
+	return is_volatile;
+}
+
+/* Within an SQL function, return whether its statement is the only one that runs, and does not use the database. Only
+ * then may the function end a transaction or roll back to a savepoint. */
+int dbaccessor_is_lone_call(sqlite3 *db)
+{
+	return db->nVdbeActive == 1 && db->nVdbeRead == 0;
 }

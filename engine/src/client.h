@@ -31,6 +31,8 @@ enum path { PATH_LEADER, PATH_MOVED, PATH_REPLICA, PATH_SHARED, PATH_COUNT };
 #define CHANGES_FUNCTION "ha_controller_has_changes"
 #define COUNT_FUNCTION "ha_controller_shared_count"
 #define OUTCOME_FUNCTION "ha_controller_shared_outcome"
+#define END_CONCURRENT_FUNCTION "ha_controller_end_concurrent"
+#define REPEAT_FUNCTION "ha_controller_repeat"
 
 /* A client's part in a shared commit, until its request is answered. It belongs to shared_commit.c. */
 struct share {
@@ -48,6 +50,15 @@ struct share {
 	unsigned guest_count;
 	unsigned included_guests;
 	struct client *guests[MAX_GUESTS];
+};
+
+/* A client's part in BEGIN CONCURRENT. It belongs to concurrent.c. */
+struct concurrent {
+	struct transcript *transcript;
+	bool is_private; /* The connection's open transaction is adding to the transcript. */
+	bool is_complete; /* The transcript is ready to be repeated. */
+	bool needs_lock; /* The present statement fails, because it cannot run in a private transaction. */
+	struct transcript *repeated; /* The one that is running on this connection, which may be a guest's. */
 };
 
 struct client {
@@ -83,7 +94,10 @@ struct client {
 	bool has_written_pages; /* In the open transaction. */
 	bool is_import;
 
+	struct concurrent concurrent;
+
 	struct share share;
+	struct client *shared_client; /* The one whose shared write runs. */
 	/* That of the shared write that runs, if it has RETURNING. Without a mark, it stays until the next one. */
 	char outcome[MAX_OUTCOME_BYTES];
 	int outcome_bytes;
@@ -113,6 +127,7 @@ extern struct python python;
 /* engine/sqlite_appendix.c */
 int dbaccessor_has_changes(sqlite3 *db);
 int dbaccessor_violates_deferred_keys(sqlite3 *db);
+int dbaccessor_is_volatile(sqlite3_stmt *statement);
 
 /* client_sql.c */
 int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages);
@@ -156,6 +171,14 @@ void shared_commit_check_time(struct client *client);
 void shared_commit_count(struct client *client, uint64_t *last_insert_id, uint64_t *rows_affected);
 void shared_commit_explain(struct client *client, int *code, const char **message);
 
+/* concurrent.c */
+int concurrent_set_up(struct client *client, sqlite3 *db);
+/* Call this in the thread pool, after each piece of work. Return false if its statement must fail. */
+bool concurrent_after_work(struct client *client);
+void concurrent_explain(struct client *client, int *code, const char **message);
+/* Call this only if the client's connection is closed, or has no private transaction. */
+void concurrent_forget(struct client *client);
+
 /* series.c. Both run in the thread pool. The second is the authorizer's test for `compiling_series`. */
 int series_run(struct raft_io_async_work *work);
 bool series_admits(struct series *series, int action, const char *first, const char *second);
@@ -192,6 +215,12 @@ static inline uint64_t client_row_count(const struct client *client, uint64_t ch
 	bool fits = changes <= INT32_MAX && indirect_changes > 0 && indirect_changes < 1 << 30;
 
 	return client->reads_indirect_changes && fits ? changes | (uint64_t)indirect_changes << 32 : changes;
+}
+
+/* Return whether a write would be part of an open transaction, and would not have to wait for the lock. */
+static inline bool is_in_write_transaction(const struct client *client)
+{
+	return client->concurrent.is_private || sqlite3_txn_state(client->db, "main") == SQLITE_TXN_WRITE;
 }
 
 static inline bool holds_write_lock(const struct client *client)

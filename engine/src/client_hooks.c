@@ -44,6 +44,7 @@ static int on_connect(struct gateway *gateway)
 static void on_disconnect(struct gateway *gateway)
 {
 	struct client *client = gateway->host;
+	concurrent_forget(client);
 	budget_close_account(client->account);
 	free(client);
 }
@@ -112,7 +113,7 @@ static bool has_expected_lock(struct exec *exec)
 {
 	const struct conn *conn = CONTAINER_OF(exec->data, struct conn, gateway);
 
-	if (conn->request.extra == FOLLOWS_LOCK && sqlite3_txn_state(exec->leader->conn, "main") != SQLITE_TXN_WRITE) {
+	if (conn->request.extra == FOLLOWS_LOCK && !is_in_write_transaction(conn->gateway.host)) {
 		exec->status = RAFT_BUSY;
 		return false;
 	}
@@ -148,6 +149,11 @@ static int run_within_budget(struct raft_io_async_work *work)
 		}
 		client->has_lost_transaction = relies_on_transaction;
 	}
+	if (!concurrent_after_work(client) && exec->status == RAFT_OK) {
+		result = SQLITE_ERROR;
+		exec->status = RAFT_ERROR;
+		sqlite3_reset(exec->stmt);
+	}
 	if (is_kept_out || budget_is_tight()) {
 		sqlite3_db_release_memory(db);
 	}
@@ -170,6 +176,7 @@ static int on_submit(struct gateway *gateway, raft_io_async_work_cb done)
 			      value_bytes > INT_MAX ? INT_MAX : (int)value_bytes);
 		budget_cover_database(database_bytes);
 	}
+	client->concurrent.needs_lock = false;
 	client_transactions_note_position(client);
 	write_locks_note_statement(client);
 	client->work = gateway->req->type == DQLITE_REQUEST_SERIES ? series_run : gateway->work.work;
@@ -285,6 +292,7 @@ static void on_explain(struct gateway *gateway, int *code, const char **message)
 
 	client->unreported_changes = 0;
 	shared_commit_explain(client, code, message);
+	concurrent_explain(client, code, message);
 	if (*code == SQLITE_NOMEM) {
 		explain_refusal(client, code, message);
 	} else if (*code == SQLITE_CONSTRAINT_COMMITHOOK) {

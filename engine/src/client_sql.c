@@ -40,6 +40,9 @@ static int before_commit(void *data)
 {
 	struct client *client = data;
 
+	if (client->concurrent.is_private) {
+		return true;
+	}
 	forget_rowid(client);
 	client->has_own_settings |= sqlite3_txn_state(client->db, "temp") == SQLITE_TXN_WRITE;
 	if (client->has_lost_transaction) {
@@ -225,6 +228,9 @@ int client_sql_set_up(struct client *client, sqlite3 *db, int64_t max_pages)
 	}
 	if (code == SQLITE_OK) {
 		code = client_transactions_set_up(client, db);
+	}
+	if (code == SQLITE_OK) {
+		code = concurrent_set_up(client, db);
 	}
 	if (code == SQLITE_OK) {
 		code = page_copy_set_up(client, db);

@@ -126,7 +126,8 @@ int client_threads_submit(struct client *client, raft_io_async_work_cb done)
 	client->done = done;
 	client->lane = LANE_ORDINARY;
 	if (client->is_confined) {
-		bool is_writer = client->is_declared_writer && !client->gateway->leader->read_only;
+		bool is_writer = client->is_declared_writer && !client->gateway->leader->read_only &&
+				 !client->concurrent.is_private;
 		client->lane = is_writer ? LANE_APPLICATION_WRITER : LANE_APPLICATION_READER;
 	}
 	if (holds_write_lock(client) || has_room(client, load_for(client))) {

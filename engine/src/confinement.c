@@ -28,7 +28,12 @@ static const char *const SETTINGS[] = {
 };
 /* fts3_tokenizer() takes an address in memory. optimize() writes within a query, which is not replicated. */
 static const char *const DENIED_FUNCTIONS[] = { "fts3_tokenizer", "load_extension", "optimize", NULL };
-static const char *const FUNCTIONS_OF_MARKS[] = { CHANGES_FUNCTION, COUNT_FUNCTION, OUTCOME_FUNCTION, NULL };
+static const char *const FUNCTIONS_OF_SHARED_WRITES[] = {
+	CHANGES_FUNCTION, COUNT_FUNCTION, OUTCOME_FUNCTION, REPEAT_FUNCTION, NULL,
+};
+/* Our client sends these with a program's statements. */
+static const char *const HELPER_FUNCTIONS[] = { "ha_controller_columns", "ha_controller_set_rowid", NULL };
+static const char *const OTHER_PRAGMAS_THAT_SET[] = { "application_id", "foreign_keys", "user_version", NULL };
 
 static bool is_among(const char *name, const char *const *names)
 {
@@ -65,6 +70,11 @@ static bool is_allowed(const struct client *client, int action, const char *firs
 	}
 }
 
+static bool is_own_function(const char *name)
+{
+	return sqlite3_strlike("ha_controller_%", name, 0) == 0;
+}
+
 /* A write in a shared commit may run on another client's connection, and one in a series has not been checked by its
  * client. So these may change rows, and nothing else. */
 static bool only_changes_rows(int action, const char *first, const char *second)
@@ -80,9 +90,27 @@ static bool only_changes_rows(int action, const char *first, const char *second)
 	case SQLITE_PRAGMA: /* Full-text indexes send these. */
 		return second == NULL && is_among(first, PRAGMAS_WITHOUT_VALUE);
 	case SQLITE_FUNCTION:
-		return sqlite3_strlike("ha_controller_%", second, 0) != 0 || is_among(second, FUNCTIONS_OF_MARKS);
+		return !is_own_function(second) || is_among(second, FUNCTIONS_OF_SHARED_WRITES);
 	default:
 		return false;
+	}
+}
+
+/* The statements of a concurrent transaction may be repeated on another client's connection too. */
+static bool is_repeatable(const struct client *client, int action, const char *first, const char *second)
+{
+	switch (action) {
+	case SQLITE_TRANSACTION:
+		return client->concurrent.is_private;
+	case SQLITE_SAVEPOINT: /* shared_commit.c undoes a conflict with a savepoint of this name. */
+		return sqlite3_stricmp(second, "guest") != 0;
+	case SQLITE_PRAGMA:
+		return second == NULL || !(is_among(first, SETTINGS) || is_among(first, OTHER_PRAGMAS_THAT_SET));
+	case SQLITE_FUNCTION:
+		return !is_own_function(second) || is_among(second, HELPER_FUNCTIONS) ||
+		       (client->concurrent.is_private && sqlite3_stricmp(second, END_CONCURRENT_FUNCTION) == 0);
+	default:
+		return only_changes_rows(action, first, second);
 	}
 }
 
@@ -100,7 +128,13 @@ static int authorize(void *data, int action, const char *first, const char *seco
 		return SQLITE_DENY;
 	}
 	struct series *series = client->compiling_series;
-	if ((client->runs_shared_sql || series != NULL) && !only_changes_rows(action, first, second)) {
+	struct concurrent *concurrent = &client->concurrent;
+	if ((concurrent->is_private || concurrent->repeated != NULL) && !is_repeatable(client, action, first, second)) {
+		concurrent->needs_lock = concurrent->is_private;
+		return SQLITE_DENY;
+	}
+	bool is_shared_write = client->runs_shared_sql && concurrent->repeated == NULL;
+	if ((is_shared_write || series != NULL) && !only_changes_rows(action, first, second)) {
 		return SQLITE_DENY;
 	}
 	if (series != NULL && !series_admits(series, action, first, second)) {

@@ -76,7 +76,8 @@ void database_load_note_statement(struct exec *exec)
 	const struct client *client = ((struct gateway *)exec->data)->host;
 	bool has_committed = exec->proposed && exec->proposal_status == RAFT_OK;
 	bool is_outdated = exec->status == RAFT_ERROR &&
-			   sqlite3_extended_errcode(exec->leader->conn) == SQLITE_BUSY_SNAPSHOT;
+			   (sqlite3_extended_errcode(exec->leader->conn) == SQLITE_BUSY_SNAPSHOT ||
+			    client->share.error == SQLITE_BUSY_SNAPSHOT);
 
 	if (!has_committed && !is_outdated && exec->waited == 0) {
 		return;

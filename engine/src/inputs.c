@@ -51,7 +51,7 @@ int inputs_record(sqlite3 *db, struct recording *recording)
 {
 	recording->supply = record;
 	recording->latest_time = 0;
-	return sqlite3_set_clientdata(db, SUPPLIER, recording, NULL);
+	return inputs_take_from(db, &recording->supply);
 }
 
 static int play(void *self, int input, void *value, int size)
@@ -80,6 +80,20 @@ int inputs_play(sqlite3 *db, const void *data, int size)
 		memcpy(playback->data, data, (size_t)size);
 	}
 	return sqlite3_set_clientdata(db, SUPPLIER, playback, sqlite3_free);
+}
+
+int inputs_take_from(sqlite3 *db, supplier **supply)
+{
+	return sqlite3_set_clientdata(db, SUPPLIER, supply, NULL);
+}
+
+void inputs_generate(enum input input, void *value, int size)
+{
+	if (input == INPUT_TIME) {
+		*(sqlite3_int64 *)value = JULIAN_1970 + inputs_present_time() / 1000;
+	} else {
+		sqlite3_randomness(size, value);
+	}
 }
 
 void inputs_stop(sqlite3 *db)

@@ -35,7 +35,12 @@ int inputs_record(sqlite3 *db, struct recording *recording);
 
 /* Give the connection's next statements these inputs, until `inputs_stop`. Return SQLite's result code. */
 int inputs_play(sqlite3 *db, const void *data, int size);
+/* Or ask this function, which gets its own address as `self`. */
+int inputs_take_from(sqlite3 *db, supplier **supply);
 void inputs_stop(sqlite3 *db);
+
+/* Fill `value` with this machine's time or with random bytes, as SQLite would. */
+void inputs_generate(enum input input, void *value, int size);
 
 int64_t inputs_present_time(void);
 

@@ -2,7 +2,7 @@
  * the layout of the request and the response.
  *
  * Each row or statement is one *step*, which runs exactly as it would in a request of its own. A series only changes rows,
- * and only within a transaction that has the write lock, so it never has anything to replicate.
+ * and only within a transaction that has the write lock or is private, so it never has anything to replicate.
  *
  * A series ends at its first error. It also ends before any step that it cannot start, whatever the reason. The client
  * then sends that step as an ordinary request, and gets the ordinary result or error. */
@@ -103,7 +103,8 @@ static sqlite3_stmt *compile(struct series *series, const char *sql, const char 
 	series->client->compiling_series = series;
 	sqlite3_prepare_v2(series->client->db, sql, -1, &statement, tail);
 	series->client->compiling_series = NULL;
-	if (!series->changes_rows || sqlite3_stmt_isexplain(statement)) {
+	if (!series->changes_rows || statement == NULL || sqlite3_stmt_isexplain(statement) ||
+	    (series->client->concurrent.is_private && dbaccessor_is_volatile(statement))) {
 		sqlite3_finalize(statement);
 		return NULL;
 	}
@@ -118,7 +119,7 @@ static bool may_continue(const struct series *series)
 
 	return (has_room || series->header[STEP_COUNT] == 0) && series->header[ERROR_CODE] == SQLITE_OK &&
 	       !series->lacks_memory && client->account->refusal == NOT_REFUSED && !client->gateway->leader->aborting &&
-	       !sqlite3_get_autocommit(client->db) && sqlite3_txn_state(client->db, "main") == SQLITE_TXN_WRITE;
+	       !sqlite3_get_autocommit(client->db) && is_in_write_transaction(client);
 }
 
 static void run_step(struct series *series, sqlite3_stmt *statement, int column_count)

@@ -48,7 +48,7 @@ bool shared_commit_is_asked(const struct client *client)
 {
 	const struct exec *exec = exec_of(client);
 	return client->gateway->req->type == DQLITE_REQUEST_EXEC_SQL && exec->sql != NULL && exec->stmt != NULL &&
-	       strncmp(exec->sql, PREFIX, strlen(PREFIX)) == 0;
+	       !client->concurrent.is_private && strncmp(exec->sql, PREFIX, strlen(PREFIX)) == 0;
 }
 
 /* Return the request's statements. The number before them limits how long they may run, unless it is 0. */
@@ -138,6 +138,7 @@ static int run_statements(struct client *host, struct client *client)
 	sqlite3_set_last_insert_rowid(host->db, 0);
 	host->outcome_bytes = 0;
 	host->runs_shared_sql = true;
+	host->shared_client = client;
 	for (bool is_first = true; code == SQLITE_DONE && *sql != '\0'; is_first = false) {
 		sqlite3_stmt *statement;
 		code = sqlite3_prepare_v2(host->db, sql, -1, &statement, &sql);
@@ -387,6 +388,7 @@ void shared_commit_count(struct client *client, uint64_t *last_insert_id, uint64
 	if (client->share.is_included) {
 		*last_insert_id = client->share.last_insert_id;
 		*rows_affected = client->share.rows_affected | (client->share.is_unchanged ? UNCHANGED : 0);
+		concurrent_forget(client);
 	}
 	client->share = (struct share){ 0 };
 }

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from dbaccessor.client.aio.watch import Change, Watch
     from dbaccessor.client.connectors import OutsideConnector
     from dbaccessor.client.local_reads.freshness import read_barrier
+    from dbaccessor.dbapi.conflicts import retry_conflicts
     from dbaccessor.dbapi.connecting import connect, connect_async
     from dbaccessor.dqlite.protocol.results import Result
     from dbaccessor.errors import (
@@ -63,6 +64,7 @@ __all__ = [
     "connect",
     "connect_async",
     "read_barrier",
+    "retry_conflicts",
 ]
 
 # The module that defines each exported name. Names that are not listed here are in `dbaccessor.errors`.
@@ -83,6 +85,7 @@ _DEFINING_MODULES = {
     "connect": "dbaccessor.dbapi.connecting",
     "connect_async": "dbaccessor.dbapi.connecting",
     "read_barrier": "dbaccessor.client.local_reads.freshness",
+    "retry_conflicts": "dbaccessor.dbapi.conflicts",
 }
 
 # A program may use these documented modules after a plain `import dbaccessor`.

@@ -95,6 +95,7 @@ TOO_BIG: Final = 18
 CONSTRAINT: Final = 19
 AUTH: Final = 23
 RANGE: Final = 25
+NEEDS_LOCK: Final = ERROR | 100 << 8  # Ours, see `client.core.concurrent`.
 BUSY_SNAPSHOT: Final = BUSY | 2 << 8
 FOREIGN_KEY: Final = CONSTRAINT | 3 << 8
 CORRUPT_VTAB: Final = 11 | 1 << 8

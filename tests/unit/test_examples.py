@@ -17,6 +17,7 @@ RELEASED = sorted((ROOT / "tests" / "golden" / "released-docs").glob("*.md"))
 RUN_AS_TYPED = (
     "asyncio.md",
     "back-up-members.md",
+    "concurrent-writers.md",
     "django.md",
     "first-program.md",
     "run-a-job.md",

@@ -11,6 +11,8 @@ from dbaccessor.sql.statements import Statement
 
 # A transaction takes the write lock at its first statement. This one stands in for the program's BEGIN IMMEDIATE.
 TAKE_LOCK: Final = statements.read("SELECT 1 AS takes_lock")
+# A concurrent transaction that is retried takes the lock after this many conflicts, so that it always makes progress.
+MAX_CONFLICTS: Final = 2
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,6 +40,8 @@ class TransactionState:
     is_open: bool
     is_deferred: bool = False
     """Whether its queries run on a snapshot until its first write."""
+    is_concurrent: bool = False
+    """Whether it should run without the write lock. A job's session ignores this."""
     expects_write: bool = False
     """Whether the program's current call is a write, so the queries that prepare for it need no snapshot."""
     is_implicit: bool = False

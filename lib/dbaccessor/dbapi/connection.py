@@ -151,6 +151,15 @@ class Connection(Extensions, _StandardConnection):
         self._rules.serializable = is_on
 
     @property
+    def concurrent(self) -> bool:
+        """Whether transactions begin as with BEGIN CONCURRENT, unless they are IMMEDIATE or EXCLUSIVE."""
+        return self._transactions.prefers_concurrent
+
+    @concurrent.setter
+    def concurrent(self, is_on: bool) -> None:
+        self._transactions.prefers_concurrent = is_on
+
+    @property
     def commits_each_write(self) -> bool:
         return self._rules.commits_each_write
 

@@ -92,7 +92,7 @@ class Rules:
         elif _asks_for_lock(sql):
             self._begin_with_lock()
         else:
-            self.transactions.begin()
+            self.transactions.begin(concurrent=True if without_concurrent(sql) != sql else None)
 
     def set_foreign_keys(self, is_on: bool) -> None:
         if not self.session.transaction.is_open:  # SQLite too ignores the pragma within a transaction.
@@ -136,3 +136,11 @@ class Rules:
 
 def _asks_for_lock(begin_sql: str) -> bool:
     return any(token.is_word("IMMEDIATE", "EXCLUSIVE") for token in tokens.split(begin_sql))
+
+
+def without_concurrent(sql: str) -> str:
+    """Replace BEGIN CONCURRENT, which SQLite's parser does not know, with BEGIN DEFERRED."""
+    match tokens.split(sql):
+        case [first, second, *_] if first.is_word("BEGIN") and second.is_word("CONCURRENT"):
+            return f"{sql[: second.start]}DEFERRED{sql[second.end :]}"
+    return sql

@@ -10,7 +10,7 @@ from typing import Final, Protocol, runtime_checkable
 from dbaccessor import errors
 from dbaccessor.client.local_reads.queries import Definitions
 from dbaccessor.client.transaction_state import TAKE_LOCK, Policy, TransactionState, savepoints_after
-from dbaccessor.dbapi import built_ins, case_sensitive_like, pragmas, temporary_names
+from dbaccessor.dbapi import built_ins, case_sensitive_like, conflicts, pragmas, temporary_names
 from dbaccessor.dbapi.counters import Counters
 from dbaccessor.dbapi.exceptions import NotSupportedError
 from dbaccessor.dqlite.protocol.results import Result
@@ -92,6 +92,8 @@ class Transactions:
     def __init__(self, session: Session, policy: Policy) -> None:
         self.settings = pragmas.Settings()
         self.counters = Counters()
+        self.prefers_concurrent = False
+        """Whether a transaction is concurrent unless it begins with a request for the write lock."""
         self.replaced_built_ins: set[str] = set()
         """The upper-case names of the built-in functions and collations that the program has replaced."""
         self._session = session
@@ -115,12 +117,15 @@ class Transactions:
     def read_counters(self) -> dict[str, int | str | None]:
         return self.counters.read(self.query_without_snapshot)
 
-    def begin(self, *, keeps_commit_error: bool = False) -> None:
+    def begin(self, *, concurrent: bool | None = None, keeps_commit_error: bool = False) -> None:
         """Begin a transaction, without a request. Raises Refused if one is open."""
         self.note_ended()
         if not self._session.transaction.is_open:  # This comes first, so that no transaction has another's record.
             self._record = _Record(self._record.commit_error if keeps_commit_error else None)
         self._session.begin()
+        if self.prefers_concurrent if concurrent is None else concurrent:
+            self.lock_at_next_statement()  # It must not read from a snapshot either, which could also fail its write.
+            self._session.transaction.is_concurrent = conflicts.admit_transaction()
 
     def begin_with_lock(self) -> None:
         """Begin a transaction, and wait for the write lock. Raises Refused if one is open."""
@@ -163,10 +168,13 @@ class Transactions:
         try:
             self.wait_for(self._session.commit)
         except errors.DbAccessorError as error:
+            if isinstance(error, errors.Indefinite):
+                conflicts.note_commit()
             # The error itself would keep the connection alive, through its traceback.
             copy = type(error)(str(error), code=error.code)
             record.commit_error = None if self._session.transaction.is_open else copy
             raise
+        conflicts.note_commit()
         record.commit_error = None
         record.freed_names = frozenset()
         self.note_ended()
@@ -227,6 +235,8 @@ class Transactions:
         if statement.kind is Kind.WRITE:
             self._check_write(statement)
             self._record.commit_error = None  # The program has moved on.
+            if not transaction.is_open:
+                conflicts.note_commit()
         if statement.kind is Kind.SAVEPOINT and (self._record.savepoints or not transaction.is_open):
             return self._run_savepoint(statement)
         try:
@@ -351,7 +361,7 @@ class Transactions:
         """Begin a transaction, and run its first statement. After any exception, no transaction is open."""
         try:
             try:
-                self.begin()
+                self.begin(concurrent=None if statement.verb == "SAVEPOINT" else False)
                 if statement.verb != "SAVEPOINT":
                     self.lock_at_next_statement()
                 result = self._send(statement, values)

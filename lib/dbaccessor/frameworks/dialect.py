@@ -23,7 +23,8 @@ from dbaccessor.sql import column_types
 
 # As with sqlite3, queries before a transaction's first write run outside it. SERIALIZABLE locks at the first query.
 # READ UNCOMMITTED is the same as READ COMMITTED, as it is for a SQLite file without a shared cache.
-_LEVELS: Final = ("READ COMMITTED", "READ UNCOMMITTED", "SERIALIZABLE", "AUTOCOMMIT")
+# CONCURRENT is SERIALIZABLE with BEGIN CONCURRENT.
+_LEVELS: Final = ("READ COMMITTED", "READ UNCOMMITTED", "SERIALIZABLE", "CONCURRENT", "AUTOCOMMIT")
 
 
 def _boolean(text: str) -> bool:
@@ -172,7 +173,7 @@ class Dialect(SQLiteDialect):
     def get_isolation_level(self, dbapi_connection: Any) -> Any:
         connection = self.get_driver_connection(dbapi_connection)
         if connection.serializable:
-            return "SERIALIZABLE"
+            return "CONCURRENT" if connection.concurrent else "SERIALIZABLE"
         return "READ UNCOMMITTED" if getattr(connection, "_allows_dirty_reads", False) else "READ COMMITTED"
 
     def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
@@ -181,7 +182,8 @@ class Dialect(SQLiteDialect):
             connection.isolation_level = None if level == "AUTOCOMMIT" else ""
         else:
             connection.autocommit = level == "AUTOCOMMIT" or dbapi.LEGACY_TRANSACTION_CONTROL
-        connection.serializable = level == "SERIALIZABLE"
+        connection.serializable = level in ("SERIALIZABLE", "CONCURRENT")
+        connection.concurrent = level == "CONCURRENT"
         connection._allows_dirty_reads = level == "READ UNCOMMITTED"  # This only affects `get_isolation_level`.
 
     def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:

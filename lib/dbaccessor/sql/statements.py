@@ -167,9 +167,14 @@ GRANT_FUNCTION: Final = "ha_controller_grant"
 WATCH_FUNCTION: Final = "ha_controller_watch"
 EXPECT_FUNCTION: Final = "ha_controller_expect"
 TIME_FUNCTION: Final = "ha_controller_time"
+# A concurrent transaction calls these (`client.core.concurrent`).
+BEGIN_CONCURRENT_FUNCTION: Final = "ha_controller_begin_concurrent"
+END_CONCURRENT_FUNCTION: Final = "ha_controller_end_concurrent"
+REPEAT_FUNCTION: Final = "ha_controller_repeat"
 _OWN_FUNCTIONS: Final = (
     *(CONFINE_FUNCTION, TOKEN_FUNCTION, WRITER_TOKEN_FUNCTION, result_columns.FUNCTION, counters.FUNCTION),
     *(GRANT_FUNCTION, WATCH_FUNCTION, EXPECT_FUNCTION, TIME_FUNCTION),
+    *(BEGIN_CONCURRENT_FUNCTION, END_CONCURRENT_FUNCTION, REPEAT_FUNCTION),
 )
 # FTS3's optimize() writes, and fts3_tokenizer() takes an address in the node's memory.
 _FORBIDDEN_FUNCTIONS: Final = frozenset(map(str.upper, ("optimize", "fts3_tokenizer", *_OWN_FUNCTIONS)))

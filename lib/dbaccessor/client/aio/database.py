@@ -33,8 +33,10 @@ from dbaccessor.client.aio.watch import Watch
 from dbaccessor.client.aio.write_order import Turn, WriteOrder
 from dbaccessor.client.connectors import Connector, OutsideConnector
 from dbaccessor.client.core import vacuum
+from dbaccessor.client.core.concurrent import ConcurrentTransaction
 from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.instruments import Namespace, RequestMetrics
+from dbaccessor.client.transaction_state import MAX_CONFLICTS
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.connection import Connection, Query
 from dbaccessor.dqlite.protocol.large_result import Spool
@@ -54,6 +56,7 @@ Consistency = Literal["linearizable", "leader"]
 # the leader answers all of them in one thread.
 _WRITERS = 1
 _READERS = 8
+_CONCURRENT_WRITERS = 16
 # How much of a streamed result is kept in memory.
 _STREAM_MEMORY_BYTES = 1 << 20
 # After a write that could not join a shared commit, even two pending writes are grouped for this long. They are
@@ -66,7 +69,7 @@ async def allow_unlisted(deadline: float) -> None:
 
 
 class Database:
-    """One Dqlite database (a namespace). Write transactions run one at a time, and reads run concurrently.
+    """One Dqlite database (a namespace). Reads run concurrently, and by default writes one at a time.
 
     The databases of a process share a `confirmer`; if none is given, this database creates its own. `gate` is called
     before a connection is opened (see `dbaccessor.client.aio.pool`). Databases that share a `budget` have a combined
@@ -88,6 +91,7 @@ class Database:
         self._owns_leader_check = confirmer is None
         self._writers = pool.Pool(connector, name, _WRITERS, "transactions", gate, budget)
         self._readers = pool.Pool(connector, name, _READERS, "reads", gate, budget, read_only=True)
+        self._concurrent = pool.Pool(connector, name, _CONCURRENT_WRITERS, "concurrent transactions", gate, budget)
         self._connector = connector
         self._gate = gate
         self._budget = budget
@@ -120,11 +124,13 @@ class Database:
 
     def measure(self, namespace: Namespace) -> Database:
         """Export this database's metrics through the counters in `namespace`. Return the database."""
-        self._measured = self._writers.measured = self._readers.measured = namespace
+        self._measured = self._writers.measured = self._readers.measured = self._concurrent.measured = namespace
         return self
 
     @contextlib.asynccontextmanager
-    async def transaction(self, *, read_only: bool = False, deadline_seconds: float = 10) -> AsyncIterator[Transaction]:
+    async def transaction(
+        self, *, read_only: bool = False, concurrent: bool = False, deadline_seconds: float = 10
+    ) -> AsyncIterator[Transaction]:
         """Run the block as one transaction on the leader. Commit when the block ends, and roll back when it raises.
 
         After a leader change, the statements are replayed, and the block continues if their results are the same.
@@ -133,17 +139,17 @@ class Database:
         back immediately, and the next statement or the end of the block raises NotReady.
 
         Reads are confirmed only when the block ends without an error. Until then they may be stale, so do not act on
-        them. With `read_only`, all statements see the same snapshot, and the block does not delay writers. Raises
+        them. With `read_only`, all statements see the same snapshot, and the block does not delay writers. With
+        `concurrent`, it writes without holding the write lock, as after BEGIN CONCURRENT. Raises
 
-        - NotReady or NotLeader if nothing was done, or if the reads could not be confirmed;
+        - NotReady or NotLeader if nothing was done, as after a conflict, or if the reads could not be confirmed;
         - Indefinite if COMMIT got no response, and no leader reports its outcome by the deadline;
         - Refused if a statement failed.
         """
         deadline = self._writers.deadline(deadline_seconds)
         with RequestMetrics(self._measured, self._connector) as request:
             try:
-                route = self._route(read_only, deadline)
-                replayable = ReplayableTransaction(route, replays=True, read_only=read_only)
+                replayable, route = self._make_transaction(deadline, read_only, True, concurrent=concurrent)
                 async with self._transact(replayable, route, request) as transaction:
                     yield transaction
             except errors.Refused as error:
@@ -154,6 +160,15 @@ class Database:
         if read_only:
             return PoolRoute(self._readers, self._leader_check, deadline, lambda: "")
         return PoolRoute(self._writers, self._leader_check, deadline, lambda: self._connector.own_name)
+
+    def _make_transaction(
+        self, deadline: float, read_only: bool, foreign_keys: bool, *, concurrent: bool
+    ) -> tuple[ReplayableTransaction[Connection], PoolRoute]:
+        if concurrent and not read_only:
+            route = PoolRoute(self._concurrent, self._leader_check, deadline, lambda: self._connector.own_name)
+            return ConcurrentTransaction(route, replays=True, foreign_keys=foreign_keys), route
+        route = self._route(read_only, deadline)
+        return ReplayableTransaction(route, replays=True, read_only=read_only, foreign_keys=foreign_keys), route
 
     @contextlib.asynccontextmanager
     async def _transact(
@@ -173,11 +188,12 @@ class Database:
             request.answered()
 
         async with contextlib.AsyncExitStack() as stack:
-            if read_only:
+            if route.pool is not self._writers:
                 await route.pool.enter(route.deadline)
                 stack.callback(route.pool.leave)
             elif not has_turn:
                 await stack.enter_async_context(self._order.transaction(route.deadline))
+            if not (read_only or has_turn):
                 stack.callback(last_write.note)
             with local_writers.writing() as route.writer:
                 await retry.Retries(route.deadline, self._is_closed).run(begin)
@@ -197,6 +213,7 @@ class Database:
         fn: Callable[[Transaction], Awaitable[T]],
         *,
         read_only: bool = False,
+        concurrent: bool = False,
         foreign_keys: bool = True,
         deadline_seconds: float = 10,
     ) -> T:
@@ -205,13 +222,15 @@ class Database:
         If an attempt is known to have changed nothing, the whole transaction is retried. `fn` may therefore be called
         several times, and must have no side effects outside its transaction. Indefinite is never retried.
 
+        With `concurrent`, the transaction runs without the write lock, until it has had a few conflicts.
+
         With `foreign_keys=False`, SQLite does not enforce foreign keys, and deleting a row leaves the rows that
         reference it untouched. This lets you drop and recreate a table that other tables reference. All references are
         checked before COMMIT, and Refused is raised if one points to a missing row.
         """
         deadline = self._writers.deadline(deadline_seconds)
         with RequestMetrics(self._measured, self._connector) as request:
-            return await self._run(fn, request, deadline, read_only, foreign_keys)
+            return await self._run(fn, request, deadline, read_only, foreign_keys, concurrent=concurrent)
 
     async def _run[T](
         self,
@@ -222,14 +241,21 @@ class Database:
         foreign_keys: bool = True,
         *,
         has_turn: bool = False,
+        concurrent: bool = False,
     ) -> T:
-        route = self._route(read_only, deadline)
-        replayable = ReplayableTransaction(route, replays=False, read_only=read_only, foreign_keys=foreign_keys)
+        replayable, route = self._make_transaction(deadline, read_only, foreign_keys, concurrent=concurrent)
+        conflicts = 0
 
         async def attempt() -> T:
+            nonlocal replayable, route, conflicts
             replayable.replays = False
-            async with self._transact(replayable, route, request, has_turn=has_turn) as transaction:
-                return await fn(transaction)
+            try:
+                async with self._transact(replayable, route, request, has_turn=has_turn) as transaction:
+                    return await fn(transaction)
+            except errors.NotReady as error:
+                if concurrent and error.code == errors.BUSY_SNAPSHOT and (conflicts := conflicts + 1) == MAX_CONFLICTS:
+                    replayable, route = self._make_transaction(deadline, read_only, foreign_keys, concurrent=False)
+                raise
 
         try:
             return await retry.Retries(deadline, lambda: self._is_closed() or replayable.retries_exhausted).run(attempt)
@@ -420,6 +446,7 @@ class Database:
             committer.close()
         self._writers.close()
         self._readers.close()
+        self._concurrent.close()
         if self._owns_leader_check:
             self._leader_check.close()
 

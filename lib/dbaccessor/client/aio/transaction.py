@@ -299,7 +299,7 @@ class Transaction:
                 )
         if not self._foreign_keys:
             await self._work.run_with_replay(lambda connection: check_references(connection.query))
-        if self._has_sent:
+        if self._has_sent and not self._work.confirms_at_commit:
             await self._work.run_with_replay(self._leader_check.confirm, deadline=self._deadline)
         await self._work.commit()
 

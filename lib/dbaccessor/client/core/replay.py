@@ -17,7 +17,7 @@ from dbaccessor.client.core.journal import Journal, Outcome
 from dbaccessor.client.core.leader_check import Poll
 from dbaccessor.client.core.route import Route
 from dbaccessor.client.transaction_state import TAKE_LOCK
-from dbaccessor.dqlite.protocol import group, series, wire
+from dbaccessor.dqlite.protocol import group, pipeline, series, wire
 from dbaccessor.dqlite.protocol.base_connection import BaseConnection
 from dbaccessor.dqlite.protocol.calls import Call
 from dbaccessor.dqlite.protocol.results import Result
@@ -41,10 +41,13 @@ class ReplayableTransaction[C: BaseConnection]:
     is set.
     """
 
+    begins_with_lock = True  # Otherwise threads need not take turns at `begin`.
+
     def __init__(self, route: Route[C], *, replays: bool, read_only: bool = False, foreign_keys: bool = True) -> None:
         self.connection: C | None = None
         self.replays = replays
         self.has_skipped_mark = False  # Whether the statement in `commit_shared` changed nothing.
+        self.is_concurrent = False  # Whether it is running without the write lock.
         self.first_call: Call | None = None
         """The call for `run_first`, if the next `begin` may already send it."""
         self._poll: Poll | None = None  # It confirms that call.
@@ -68,6 +71,11 @@ class ReplayableTransaction[C: BaseConnection]:
     @property
     def has_lost_commit(self) -> bool:
         return self._lost_commits > 0
+
+    @property
+    def confirms_at_commit(self) -> bool:
+        """Whether `commit` checks and confirms all that the transaction has read."""
+        return False
 
     def accepts_series(self, step_count: int) -> bool:
         """Return whether about this many writes should now run as a series, rather than one by one."""
@@ -248,7 +256,8 @@ class ReplayableTransaction[C: BaseConnection]:
                 await connection.execute("BEGIN", deadline_seconds=self._leader_check.seconds_left(deadline))
             else:
                 await self._lock(connection, deadline)
-                connection.slow_log.begin_transaction(self._latest_sql)
+                if not self.is_concurrent:
+                    connection.slow_log.begin_transaction(self._latest_sql)
         except BaseException as error:
             self._close_poll()
             if not (isinstance(error, errors.NotReady) and error.code & 0xFF == errors.BUSY):
@@ -272,11 +281,15 @@ class ReplayableTransaction[C: BaseConnection]:
         if call is not None and connection.can_send_ahead(call):
             await marking.read_anchor(self._route, connection, deadline)
             if connection.anchor is not None:
-                self._poll = poll = self._leader_check.start_voter_poll(connection)
-                sent = poll.begin if poll is not None else lambda: None
-                await connection.lock_and_send(call, sent, deadline_seconds=self._leader_check.seconds_left(deadline))
+                await self._begin_and_send(connection, call, deadline, pipeline.LOCK)
                 return
         await marking.lock(self._route, connection, deadline)
+
+    async def _begin_and_send(self, connection: C, call: Call, deadline: float, begin: bytes) -> None:
+        self._poll = poll = self._leader_check.start_voter_poll(connection)
+        sent = poll.begin if poll is not None else lambda: None
+        seconds = self._leader_check.seconds_left(deadline)
+        await connection.lock_and_send(call, sent, deadline_seconds=seconds, begin=begin)
 
     def _close_poll(self) -> None:
         if self._poll is not None:

@@ -44,12 +44,18 @@ def is_possible(connection: BaseConnection, statement: Statement) -> bool:
 
 
 async def commit(
-    connection: BaseConnection, call: Call, mark: Mark, deadline_seconds: float, limit_seconds: float
+    connection: BaseConnection,
+    call: Call,
+    mark: Mark,
+    deadline_seconds: float,
+    limit_seconds: float,
+    *,
+    preamble: wire.Request | None = None,
 ) -> wire.Result:
     """Commit the statement in one round trip, and return its mark's contents. An error leaves no transaction open.
 
     The node aborts the statement after `limit_seconds`, unless that is 0. If the counts have the `marking.UNCHANGED`
-    flag, call `confirm_unchanged` next.
+    flag, call `confirm_unchanged` next. A statement without RETURNING may have a `preamble`, whose response is ignored.
     """
     returning = call.statement.returning
     mark_sql = mark.insert(
@@ -62,9 +68,11 @@ async def commit(
     connection.slow_log.begin_statement(call.sql)
     if returning:
         return await _commit_returning(connection, request, call, mark, deadline_seconds)
-    data = encode(request)
+    data = (b"" if preamble is None else encode(preamble)) + encode(request)
     async with connection.conversation(deadline_seconds, changes=True, is_statement=True):
         connection.send(data)
+        if preamble is not None:
+            await connection.receive()
         return connection.expect(await connection.receive(), wire.Result, changes=True)
 
 

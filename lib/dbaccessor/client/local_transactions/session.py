@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dbaccessor import errors
+from dbaccessor.client.core.replay import ReplayableTransaction
 from dbaccessor.client.local_reads.queries import Definitions
 from dbaccessor.client.local_reads.reader import LOCAL_VERBS
 from dbaccessor.client.local_reads.session import LocalReadSession
 from dbaccessor.client.local_transactions.overlays import Overlays
 from dbaccessor.client.local_transactions.transaction import QueryWithDefinitions, ReplicaTransaction
+from dbaccessor.client.sync.connection import SyncConnection
 from dbaccessor.client.sync.session import Limits
 from dbaccessor.client.transaction_state import TAKE_LOCK
 from dbaccessor.dqlite.protocol.results import Result
@@ -37,7 +39,8 @@ class LocalTransactionSession(LocalReadSession):
         if transaction.replayable is None:
             self.run(TAKE_LOCK, ())
         replayable = transaction.replayable
-        assert isinstance(replayable, ReplicaTransaction)
+        if not isinstance(replayable, ReplicaTransaction):
+            raise errors.NotLocal("a concurrent transaction runs on the leader, so define functions before it begins")
         if replayable.has_missed_replica:
             self._guarded(self._continue_with, replayable.replay_on_replica)
         if not replayable.is_on_replica:
@@ -56,6 +59,10 @@ class LocalTransactionSession(LocalReadSession):
             self._route, self._overlays, foreign_keys=self.foreign_keys, is_patient=self.has_definitions
         )
         return self._last_replayable
+
+    def _make_concurrent(self) -> ReplayableTransaction[SyncConnection]:
+        # Only the replica has the program's own functions, and a transaction there needs the lock.
+        return self._make_replayable() if self.has_definitions else super()._make_concurrent()
 
     def _clean_up(self) -> None:
         super()._clean_up()

@@ -3,7 +3,7 @@
 A query outside a transaction runs on its own. Any other statement runs in a transaction, which takes the write lock at
 its first statement. Only that first statement is confirmed, because later ones see the same state, and their changes
 need a majority to commit. A deferred transaction takes the lock at its first write, and reads from a `snapshot` until
-then.
+then. A concurrent transaction runs without the lock.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any
 
 from dbaccessor import errors
 from dbaccessor.client import last_write, stalls
+from dbaccessor.client.core.concurrent import ConcurrentTransaction
 from dbaccessor.client.core.journal import Journal, Outcome
 from dbaccessor.client.core.replay import NO_LOCK, ReplayableTransaction
 from dbaccessor.client.sync.client import Client
@@ -208,7 +209,7 @@ class Session:
 
     def _run_in_transaction(self, transaction: SyncTransaction, call: Call) -> Outcome:
         transaction.check_alive()
-        if transaction.replayable is None and self.policy.defers:
+        if transaction.replayable is None and self.policy.defers and not transaction.is_concurrent:
             if transaction.is_deferred and not transaction.expects_write and call.statement.kind is not Kind.WRITE:
                 return self._run_without_lock(transaction, call)
             self._upgrade_to_write_lock(transaction)
@@ -308,6 +309,11 @@ class Session:
         """Return the object that will run the open transaction's statements once it has the write lock."""
         return ReplayableTransaction(self._route, replays=True, foreign_keys=self.foreign_keys)
 
+    def _make_concurrent(self) -> ReplayableTransaction[SyncConnection]:
+        return ConcurrentTransaction(
+            self._route, replays=True, foreign_keys=self.foreign_keys, lock_seconds=self.lock_seconds
+        )
+
     def _check_lock(self, lock_seconds: float | None) -> None:
         """Fail a no-wait write immediately if this process holds the lock. The leader would make it wait a second."""
         if lock_seconds == 0 and (holder := self._client.lock_holders.get(self._database)) and holder.holds_lock():
@@ -317,12 +323,13 @@ class Session:
 
     def _run_first(self, transaction: SyncTransaction, call: Call) -> Outcome:
         """Take the write lock, and run the statement. The transaction has begun once the outcome is confirmed."""
-        replayable = self._make_replayable()
+        replayable = self._make_concurrent() if transaction.is_concurrent else self._make_replayable()
         replayable.first_call = call
         outcome = run_blocking(Writer(self._route, self.foreign_keys, self.lock_seconds).begin_with(replayable, call))
         transaction.failure = _INTERRUPTED
         transaction.replayable = replayable
-        self._client.lock_holders[self._database] = transaction
+        if not replayable.is_concurrent:
+            self._client.lock_holders[self._database] = transaction
         if isinstance(outcome, errors.Refused):
             is_open = run_blocking(
                 replayable.run_with_replay(SyncConnection.is_in_transaction, deadline_seconds=self._limits.wait_seconds)

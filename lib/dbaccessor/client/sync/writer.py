@@ -143,6 +143,8 @@ class Writer:
         Only the first thread in the queue asks the leader. The leader has its own queue, but it rejects a waiter after
         a second, and the waiter would then lose its place.
         """
+        if not replayable.begins_with_lock:
+            return await replayable.begin(retries.lock_request_deadline())
         place = Place()
         try:
             with place.occupied:

@@ -11,7 +11,7 @@ from dbaccessor import errors
 from dbaccessor.dbapi import exceptions, preparation, runner
 from dbaccessor.dbapi.preparation import Prepared
 from dbaccessor.dbapi.rewriting import Answer
-from dbaccessor.dbapi.rules import CHANGES_ROWS, Rules
+from dbaccessor.dbapi.rules import CHANGES_ROWS, Rules, without_concurrent
 from dbaccessor.dbapi.stand_in import binding, catalog, failures, file_statements
 from dbaccessor.dbapi.stand_in.rules import Sqlite3Rules
 from dbaccessor.dqlite.protocol.results import Result
@@ -37,7 +37,8 @@ class Preparer(preparation.Preparer):
 
     def _check(self, statement: Statement, sql: str) -> Statement:
         super()._check(statement, sql)
-        if statement.kind in (Kind.CONTROL, Kind.SAVEPOINT) and (problem := failures.syntax_problem(sql)):
+        is_unparsed = statement.kind in (Kind.CONTROL, Kind.SAVEPOINT)
+        if is_unparsed and (problem := failures.syntax_problem(without_concurrent(sql))):
             raise errors.Refused(problem, code=errors.ERROR)
         return statement
 

@@ -155,7 +155,15 @@ class BaseConnection(WireConnection):
     def can_send_ahead(self, call: Call) -> bool:
         return self.protocol > 0 and not call.statement.wants_own_rowid
 
-    async def lock_and_send(self, call: Call, sent: Callable[[], None], *, deadline_seconds: float) -> None:
+    async def begin_with(self, begin: wire.Request, *, deadline_seconds: float) -> None:
+        """Send a request that begins a transaction, and loads the current schema."""
+        self.previous_rowid.forget_schema()
+        await self.ask(begin, wire.Result, deadline_seconds, changes=True)
+        self._knows_schema = True
+
+    async def lock_and_send(
+        self, call: Call, sent: Callable[[], None], *, deadline_seconds: float, begin: bytes = pipeline.LOCK
+    ) -> None:
         """Take the write lock, and send the first statement with that request. Call `answer_as_leader` next.
 
         `sent` is called as soon as the requests have been sent. If this fails, the statement has had no effect.
@@ -166,7 +174,7 @@ class BaseConnection(WireConnection):
             types_query = pipeline.ask_for_types(call)
             self.sent_ahead = pipeline.LIST_MEMBERS + call.request + types_query
             request = wire.with_header_flag(call.request, wire.FOLLOWS_LOCK)
-            self.send(pipeline.LOCK + pipeline.LIST_MEMBERS + request + types_query)
+            self.send(begin + pipeline.LIST_MEMBERS + request + types_query)
             sent()
             lock_response = await self.receive()
             if isinstance(lock_response, wire.Failure):

@@ -27,7 +27,7 @@ class Activity(enum.Enum):
     """What a change of leader would interrupt."""
 
     IDLE = enum.auto()
-    READING = enum.auto()  # A read-only transaction, or a slow statement outside a transaction.
+    READING = enum.auto()  # A transaction without the lock, or a slow statement outside a transaction.
     WRITING = enum.auto()
     ENDING = enum.auto()  # COMMIT or ROLLBACK is under way.
 
@@ -96,6 +96,9 @@ class PendingResponses:
                 self.has_sent_ahead = False
                 if self._lock_requested_at is None:
                     self._lock_requested_at = self._active_at
+            elif mark == wire.BEGINS_CONCURRENT:
+                self._beginning = Activity.READING
+                self.has_sent_ahead = False
             elif mark == wire.FOLLOWS_LOCK:
                 self.has_sent_ahead = True
             elif mark == wire.SHARES:

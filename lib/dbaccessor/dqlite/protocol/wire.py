@@ -47,6 +47,7 @@ UNLOCKS: Final = 2
 FOLLOWS_LOCK: Final = 3
 SHARES: Final = 4  # The request waits for the lock, and has released it when it is answered.
 REFRESHES: Final = 5  # The engine loads the current schema before it compiles this query.
+BEGINS_CONCURRENT: Final = 6  # The request begins a transaction without the lock. FOLLOWS_LOCK can follow it too.
 # If this bit is set, the lower bits give the number of seconds that a busy program may stay idle in a transaction.
 BUSY_LIMIT: Final = 0x8000
 

@@ -132,8 +132,10 @@ class DatabaseWrapper(base.DatabaseWrapper):
         name = self.settings_dict["NAME"] or connecting.DEFAULT_DATABASE
         options = {**_DEFAULT_OPTIONS, **self.settings_dict["OPTIONS"], "database": name}
         mode = options.pop("transaction_mode", None)
-        if mode and str(mode).upper() not in ("DEFERRED", "IMMEDIATE", "EXCLUSIVE"):
-            raise ImproperlyConfigured(f"invalid transaction_mode {mode!r}: use DEFERRED, IMMEDIATE or EXCLUSIVE")
+        if mode and str(mode).upper() not in ("DEFERRED", "IMMEDIATE", "EXCLUSIVE", "CONCURRENT"):
+            raise ImproperlyConfigured(
+                f"invalid transaction_mode {mode!r}: use DEFERRED, IMMEDIATE, EXCLUSIVE or CONCURRENT"
+            )
         # Django's own backend sets these two attributes here, and programs read and change them.
         self.transaction_mode = str(mode).upper() if mode else None
         self.init_commands = (options.pop("init_command", None) or "").split(";")

@@ -258,6 +258,26 @@ class Block(Story):
             self.insert("b")
 
 
+class ConcurrentBlock(Block):
+    def connect(self, members):
+        db = super().connect(members)
+        db.concurrent = True
+        return db
+
+    def read_under_lock(self, db):
+        db.execute("BEGIN IMMEDIATE")
+        db.rollback()
+        return super().read_under_lock(db)
+
+
+class ConcurrentWriteThatLocks(ConcurrentBlock, WriteInTransaction):
+    outcomes = WriteInTransaction.outcomes
+
+    def call(self):
+        self.db.execute("SAVEPOINT guest")
+        self.insert("b")
+
+
 class BlockOnReplica(Block):
     def connect(self, members):
         return replica_writer.connect(members.directory)
@@ -455,6 +475,14 @@ def test_an_exception_at_each_point(interrupt, story, kind):
 def test_an_exception_at_each_point_of_a_deferred_transaction(interrupt, file):
     """Shorter scenarios cover the other files."""
     interrupt(ReadThenWrite, lambda points: [point for point in points if point.file.endswith(file)])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("story", [ConcurrentBlock, ConcurrentWriteThatLocks])
+def test_an_exception_at_each_point_of_a_concurrent_transaction(interrupt, story):
+    """Other scenarios cover the other files."""
+    files = ("core/concurrent.py", "core/sharing.py", "sync/session.py")
+    interrupt(story, lambda points: [point for point in points if point.file.endswith(files)])
 
 
 def on_replica(points):

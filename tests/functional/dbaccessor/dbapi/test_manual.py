@@ -86,6 +86,15 @@ def test_the_bank_pays_the_rent_and_adds_interest(tmp_path, folder):
     assert printed.split() == ["30", "77"]
 
 
+@pytest.mark.long
+def test_concurrent_orders_get_the_ids_that_the_manual_names(tmp_path):
+    save_programs("how-to/concurrent-writers.md", tmp_path)
+
+    printed = type_beside_a_member("python order.py data\npython order.py data\n", tmp_path)
+
+    assert printed.split() == ["1000", "2000"]
+
+
 @pytest.mark.parametrize("is_stored", [True, False])
 def test_the_retry_loop_pays_once_after_commit_in_doubt(empty, lose, tmp_path, monkeypatch, is_stored):
     save_programs("how-to/transactions.md", tmp_path)

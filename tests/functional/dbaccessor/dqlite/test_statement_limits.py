@@ -70,6 +70,23 @@ def test_a_statement_that_needs_too_much_memory_fails_and_rolls_its_transaction_
     assert link.query(f"SELECT count(*), length(randomblob({24 * MIB})) FROM t") == [(0, 24 * MIB)]
 
 
+def test_the_pages_of_a_concurrent_transaction_count_as_statement_memory(connect):
+    link = connect()
+    insert = f"{NUMBERS} INSERT INTO t SELECT zeroblob({MIB}) FROM c LIMIT 40"
+    link.run("CREATE TABLE t (n); SELECT 1 WHERE ha_controller_begin_concurrent()")
+
+    assert link.execute(insert).code == NO_MEMORY
+    link.run(f"BEGIN; {insert}; ROLLBACK")
+
+
+def test_the_pages_of_a_concurrent_transaction_cannot_be_committed(connect):
+    link = connect()
+    link.run("CREATE TABLE t (n); SELECT 1 WHERE ha_controller_begin_concurrent(); INSERT INTO t VALUES (1)")
+
+    assert isinstance(link.execute("COMMIT"), wire.Failure)
+    assert link.query("SELECT count(*) FROM t") == [(0,)]
+
+
 def test_write_pipelined_after_a_refused_statement_does_not_autocommit(connect):
     link = connect()
     link.run("CREATE TABLE t (n); BEGIN")

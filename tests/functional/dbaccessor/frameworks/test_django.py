@@ -193,6 +193,38 @@ builtins.input = lambda question: "yes"
 connection.creation._create_test_db(0, autoclobber=False)
 old().execute("CREATE TABLE kept (a)")
 """
+CONCURRENT = """
+import contextvars
+import dbaccessor
+
+options["transaction_mode"] = "concurrent"
+
+class Page(models.Model):
+    visits = models.IntegerField(default=0)
+    class Meta:
+        app_label = "app"
+
+with connection.schema_editor() as editor:
+    editor.create_model(Page)
+first = Page.objects.create()
+other = connection.Database.connect(**json.loads(sys.argv[1]), autocommit=True, timeout=0)
+attempts, confirmed = [], []
+
+@dbaccessor.retry_conflicts
+@transaction.atomic
+def visit():
+    page = Page.objects.get(id=first.id)
+    page.visits += 1
+    page.save()
+    attempts.append(Page.objects.create().id)
+    transaction.on_commit(lambda: confirmed.append(attempts[-1]))
+    if len(attempts) == 1:
+        contextvars.Context().run(other.execute, "UPDATE app_page SET visits = visits + 10")
+
+visit()
+assert len(attempts) == 2 and confirmed == [1000]
+assert ask("SELECT * FROM app_page") == [(1, 11), (1000, 0)]
+"""
 LARGE_TABLE = """
 from dbaccessor.dqlite.workarounds import size_limits
 from dbaccessor.frameworks.django import schema
@@ -238,6 +270,7 @@ assert ask("SELECT * FROM app_note") == [(1, 1, "5%", 0)]
         pytest.param(PREFETCH, id="a many-to-many prefetch is not raw SQL"),
         pytest.param(LIKE_SQLITE3, id="with like_sqlite3, a block reads from a snapshot"),
         pytest.param(LOST_IN_INNER_BLOCK, id="a block fails if the cleanup of an inner one loses the transaction"),
+        pytest.param(CONCURRENT, id="a concurrent block is retried after a conflict"),
         pytest.param(LARGE_TABLE, id="a large table gains a field in place, and is never copied in vain"),
     ],
 )

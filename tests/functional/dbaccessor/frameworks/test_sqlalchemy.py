@@ -14,7 +14,7 @@ from alembic.autogenerate import compare_metadata
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from sqlalchemy import orm
-from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_async_engine
 
 import dbaccessor
 from dbaccessor import dbapi
@@ -431,3 +431,31 @@ def test_a_failed_bulk_insert_keeps_its_earlier_rows(engine):
         session.commit()
 
         assert session.scalars(sa.select(Shop.name).order_by(Shop.id)).all() == ["first", "a", "b", "c"]
+
+
+@pytest.mark.parametrize("option", ["", "&like_sqlite3=true"])
+def test_concurrent_sessions_are_retried_after_conflicts(engine, url, option):
+    attempts = []
+
+    @dbaccessor.retry_conflicts
+    async def extend_name(sessions, barrier):
+        async with sessions.begin() as session:
+            shop = await session.get_one(Shop, 1)
+            attempts.append(shop.name)
+            if len(attempts) <= barrier.parties:
+                await barrier.wait()  # With the write lock, only one session could get here.
+            shop.name += "!"
+            session.add_all([Item(shop_id=1), Item(shop_id=1)])
+
+    async def play():
+        concurrent = create_async_engine(url + option, isolation_level="CONCURRENT")
+        sessions, barrier = async_sessionmaker(concurrent), asyncio.Barrier(4)
+        async with asyncio.timeout(60):
+            await asyncio.gather(*(extend_name(sessions, barrier) for _ in range(4)))
+        await concurrent.dispose()
+
+    asyncio.run(play())
+
+    with engine.connect() as connection:
+        assert connection.scalar(sa.select(Shop.name)) == "first!!!!"
+    assert count_items(engine) == 10 and len(attempts) > 4

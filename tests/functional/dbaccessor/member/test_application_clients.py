@@ -45,6 +45,29 @@ def test_the_proxy_passes_a_series(shop, monkeypatch):
         assert len(requests) < 100
 
 
+def test_a_concurrent_transaction_keeps_the_size_limit(shop):
+    insert = "INSERT INTO t VALUES (zeroblob(600000))"
+    with contextlib.ExitStack() as stack:
+        first, second = (
+            stack.enter_context(contextlib.closing(dbaccessor.connect(tls=shop.folder, database=shop.database)))
+            for _ in range(2)
+        )
+        first.executescript("CREATE TABLE t (x)")
+        first.concurrent = second.concurrent = True
+        first.execute(insert)
+        with pytest.raises(dbapi.OperationalError, match="full"):
+            first.execute(insert)
+        first.rollback()
+
+        for db in (first, second):
+            db.execute(insert)
+        first.commit()
+        with pytest.raises(dbapi.OperationalError, match="full"):
+            second.commit()
+
+        assert first.execute("SELECT count(*) FROM t").scalar() == 1
+
+
 def test_sqlalchemy_reflects_migrates_and_searches(shop, stack):
     engine = sqlalchemy.create_engine(f"dbaccessor:///{shop.database}?tls={shop.folder}")
     stack.callback(engine.dispose)

@@ -161,9 +161,13 @@ def test_a_blob_whose_length_overflows_is_not_bound(shop):
     ],
 )
 def test_sql_that_reaches_beyond_the_database_is_not_authorized(shop, tmp_path, sql):
+    concurrent = shop.opened()
+    assert isinstance(concurrent.execute(f"SELECT 1 WHERE {statements.BEGIN_CONCURRENT_FUNCTION}()"), wire.Result)
+
     failure = shop.opened().execute(sql.format(folder=tmp_path))
 
     assert "authoriz" in failure.message
+    assert isinstance(concurrent.execute(sql.format(folder=tmp_path)), wire.Failure)
     assert not (tmp_path / "copy").exists()
 
 

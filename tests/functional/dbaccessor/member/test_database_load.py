@@ -167,6 +167,11 @@ def test_page_shows_a_programs_load_until_its_database_is_deleted(tmp_path):
         with pytest.raises(sqlite3.OperationalError, match="locked"):
             reader.execute(WRITE)
         reader.rollback()
+        reader.executescript(f"BEGIN CONCURRENT; SELECT * FROM t; {WRITE}")
+        writer.execute(WRITE)
+        with pytest.raises(sqlite3.OperationalError, match="locked"):
+            reader.commit()
+        reader.rollback()
         writer.execute("BEGIN IMMEDIATE")
         writer.execute(WRITE)
 
@@ -174,7 +179,7 @@ def test_page_shows_a_programs_load_until_its_database_is_deleted(tmp_path):
         page = scrape(address)
         assert page["commit_latency_seconds_bucket", "+Inf"] > page["commit_seconds_count", "shop"] > 20
         assert page["commit_latency_seconds_sum",] > page["commit_seconds_sum", "shop"] > 0
-        assert page["conflicts_total", "shop", "snapshot"] == 1
+        assert page["conflicts_total", "shop", "snapshot"] == 2
         assert page["process_resident_memory_bytes",] > 1 << 20
 
         writer.rollback()

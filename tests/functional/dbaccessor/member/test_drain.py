@@ -114,6 +114,21 @@ def test_transfer_waits_for_a_read_only_transaction(cluster):
 
 
 @pytest.mark.long
+def test_transfer_waits_for_a_concurrent_transaction(cluster):
+    async def play(leader, follower, _):
+        async with follower.database("shop").transaction(concurrent=True, **PATIENT) as tx:
+            await tx.execute("INSERT INTO sale VALUES (random()) RETURNING id")  # This cannot be replayed.
+            transfer = asyncio.create_task(leader.transfer_leadership())
+            await until(lambda: drains(leader))
+            await asyncio.wait({transfer}, timeout=drain.PATIENCE_SECONDS)
+            assert not transfer.done()
+        await transfer
+        assert await follower.database("shop").scalar("SELECT count(*) FROM sale") == 1
+
+    on_three(cluster, play)
+
+
+@pytest.mark.long
 def test_follower_that_stops_waits_for_its_own_transaction(cluster):
     async def play(leader, follower, _):
         await check_transaction_survives(follower, follower._running.commands.stop, follower, leader)

@@ -212,6 +212,10 @@ def test_the_db_api_reads_and_reports_each_refused_write(reader, writer):
             assert connection.execute("SELECT x FROM t").fetchall() == [(1,)]
 
 
+def test_a_read_only_client_cannot_begin_a_concurrent_transaction(reader):
+    assert reader.opened().execute("SELECT 1 WHERE ha_controller_begin_concurrent()").code == errors.NEEDS_LOCK
+
+
 def test_a_refused_write_does_not_end_an_explicit_transaction(reader):
     """Its later queries would silently read different snapshots."""
     connection = dbaccessor.connect(tls=reader.folder, database=reader.database)

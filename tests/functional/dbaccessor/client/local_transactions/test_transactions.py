@@ -480,3 +480,11 @@ def test_the_next_leader_replays_an_open_transaction(three, site):
     replica_writer.wait_for_replica(site.db)
     three.start(site.leader, local_reads=True)  # Another test may follow on the same cluster.
     assert three.said(site.leader) == "ready"
+
+
+def test_a_concurrent_transaction_takes_the_lock_if_the_program_has_its_own_functions(site):
+    site.db.execute("BEGIN CONCURRENT")
+    site.db.execute("UPDATE page SET views = 2")
+
+    assert site.db.execute("SELECT twice(views) FROM page").scalar() == 4
+    site.db.commit()
