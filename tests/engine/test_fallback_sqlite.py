@@ -80,10 +80,18 @@ def test_a_state_directory_and_a_backup_move_to_the_other_build(engines, builds,
     assert add_rows(first, tmp_path / "new") == [3, 3, 3]
 
 
-@pytest.mark.parametrize("name", ["test_sqlite_patches.py", "test_replace_patch.py", "test_deep_statements.py"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "dqlite/test_sqlite_patches.py",
+        "dqlite/test_replace_patch.py",
+        "dqlite/test_deep_statements.py",
+        "client/test_concurrent.py",
+    ],
+)
 def test_the_patches_also_work_on_the_fallback(engines, name):
     environment = os.environ | {library_file.LIBRARY_VARIABLE: engines[sources.FALLBACK_SQLITE]}
-    tests = Path(__file__).parents[1] / "functional/dbaccessor/dqlite" / name
+    tests = Path(__file__).parents[1] / "functional/dbaccessor" / name
 
     done = subprocess.run([sys.executable, "-m", "pytest", "-q", "-m", "not long", tests], env=environment, check=False)
 

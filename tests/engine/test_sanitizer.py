@@ -17,6 +17,8 @@ TESTS = {
     "wal_checksum": "tests/unit/dbaccessor/member/replica/test_wal_checksum.py",
     "wire_rows": "tests/unit/dbaccessor/dqlite/protocol/test_compiled_rows.py",
     "shared_commit": "tests/functional/dbaccessor/dqlite/test_sharing_leader.py",
+    "concurrent": "tests/functional/dbaccessor/client/test_concurrent.py",
+    "transcript": "tests/functional/dbaccessor/client/test_concurrent_histories.py",
     "series": "tests/functional/dbaccessor/dqlite/test_series_request.py",
     "page_copy": "tests/functional/dbaccessor/backup/test_loading.py",
     "vacuum": "tests/functional/dbaccessor/client/test_vacuum.py",

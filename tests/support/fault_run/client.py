@@ -28,6 +28,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
+import dbaccessor
 from dbaccessor import errors
 from dbaccessor.client.aio.database import Database, Transaction, allow_unlisted
 from dbaccessor.client.connectors import OutsideConnector
@@ -119,7 +120,10 @@ class Client:
         )
 
     async def write(self, body: Callable[[Transaction], Awaitable[dict[str, Any]]]) -> dict[str, Any]:
-        return await self.database.run(body, deadline_seconds=_OP_SECONDS)
+        return await self.database.run(body, concurrent=self._is_concurrent(), deadline_seconds=_OP_SECONDS)
+
+    def _is_concurrent(self) -> bool:
+        return self.rng.random() < 0.5
 
     async def read(self, sql: str, params: tuple[str, ...] = ()) -> list[tuple[Any, ...]]:
         return list((await self.database.read(sql, params, deadline_seconds=_OP_SECONDS)).rows)
@@ -200,7 +204,8 @@ class DbApi(Append):
         has_batch = way == self._writer.in_batches
 
         async def append() -> dict[str, Any]:
-            return {"ticket": await asyncio.to_thread(way, row)}
+            self._writer.set_concurrent(self._is_concurrent())
+            return {"ticket": await asyncio.to_thread(dbaccessor.retry_conflicts(way), row)}
 
         await self.record("append", append, number=self._number, way=way.__name__, has_batch=has_batch)
 
@@ -376,6 +381,9 @@ class Frozen(Bank):
         self._freezes = True
         await self._transfer()
         await self._rest(1)
+
+    def _is_concurrent(self) -> bool:
+        return False
 
     def _halfway(self) -> None:
         if self._freezes:

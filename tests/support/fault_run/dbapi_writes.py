@@ -33,6 +33,9 @@ class Writer:
     def close(self) -> None:
         self._db.close()
 
+    def set_concurrent(self, is_on: bool) -> None:
+        self._db.concurrent = is_on
+
     def by_itself(self, row: dict[str, object]) -> int | None:
         """Commit one statement without a transaction. The ticket is None if it cannot be read afterwards."""
         with _untranslated():

@@ -76,6 +76,42 @@ def shared_writes(r: random.Random) -> Steps:
         yield execute("ROLLBACK")
 
 
+def concurrent_transactions(r: random.Random) -> Steps:
+    """Several connections run this concurrently. Any step may be missing, or come at the wrong time."""
+    begin, end, repeat = (f"ha_controller_{name}()" for name in ("begin_concurrent", "end_concurrent", "repeat"))
+    statements = (*_STATEMENTS, "ROLLBACK", "BEGIN IMMEDIATE", "VACUUM", "ANALYZE", "PRAGMA user_version = 1")
+    statements += ("SAVEPOINT s", "ROLLBACK TO s", "RELEASE s", "SAVEPOINT guest", "RELEASE guest")
+    statements += (
+        *["INSERT INTO plain (b) VALUES (?), (random()) RETURNING a"] * 5,
+        *["UPDATE plain SET b = datetime() WHERE a = 1"] * 5,
+        "INSERT OR ROLLBACK INTO plain VALUES (1, 1)",
+        "INSERT OR FAIL INTO plain VALUES (NULL, 1), (1, 1)",
+        f"REPLACE INTO plain VALUES ({2**63 - 1 - r.choice((0, 1, 2500))}, 1)",
+        "INSERT INTO words VALUES (?)",
+        "SELECT rank FROM words WHERE words MATCH 'x'",
+        f"{numbers(500)} INSERT INTO plain (b) SELECT randomblob(3000) FROM n RETURNING b",
+        "CREATE TEMP TABLE plain (a, b)",
+        f"BEGIN IMMEDIATE; SHARE 0 {_NEXT_WRITE}",
+        *(f"SELECT {call}" for call in (begin, end, repeat)),
+        *(f"INSERT INTO plain (b) SELECT {call} FROM plain LIMIT 2" for call in (begin, end, repeat)),
+    )
+    commits = (
+        *[f"BEGIN IMMEDIATE; SHARE 0 SELECT 1 WHERE {repeat}; {_NEXT_WRITE}"] * 4,
+        f"BEGIN IMMEDIATE; SHARE 0 SELECT {repeat}, {repeat}",
+        f"BEGIN IMMEDIATE; SELECT 1 WHERE {repeat}; COMMIT",
+        f"BEGIN IMMEDIATE; UPDATE plain SET b = {repeat}; COMMIT",
+    )
+    yield execute("CREATE VIRTUAL TABLE IF NOT EXISTS words USING fts5 (x)")
+    yield execute(f"{_PLAIN}; DELETE FROM plain; {_NEXT_WRITE}")
+    for _ in range(8):
+        steps = [f"SELECT 1 WHERE {begin}", *r.choices(statements, k=r.randrange(6)), f"SELECT 1 WHERE {end}"]
+        for sql in steps:
+            if r.random() < 0.95:
+                yield either(r, sql, *r.sample(VALUES, sql.count("?")))
+        yield execute(r.choice(commits), answers=(answers := int(r.random() < 0.9)))
+        yield execute("ROLLBACK") if answers else Leave(after_seconds=r.choice((0, 0.002)))
+
+
 def watched_changes(r: random.Random) -> Steps:
     """The node digests the changes of any statement here, while our client sends only plain writes."""
     columns = "(a, b AS (a || 'x'), c PRIMARY KEY)" + r.choice(("", " WITHOUT ROWID"))
@@ -289,6 +325,7 @@ STORIES: tuple[Story, ...] = (
     returning_in_an_exec_request,
     returning_in_a_query,
     shared_writes,
+    concurrent_transactions,
     watched_changes,
     wrong_request_for_the_statement,
     conflicts,
