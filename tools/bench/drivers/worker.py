@@ -81,8 +81,10 @@ class Target(NamedTuple):
 
 def _serve(target: Target, number: int, stack: contextlib.ExitStack) -> None:
     @functools.cache
-    def operations(thread: int, database: str, *, on_leader: bool, named_rows: bool) -> Operations:
+    def operations(thread: int, database: str, *, on_leader: bool, named_rows: bool, concurrent: bool) -> Operations:
         db = stack.enter_context(target.connect(database, on_leader=on_leader, named_rows=named_rows))
+        if target.driver == OURS:
+            db.concurrent = concurrent
         return Operations(db, number * THREADS + thread)
 
     @functools.cache
@@ -93,10 +95,8 @@ def _serve(target: Target, number: int, stack: contextlib.ExitStack) -> None:
             return [stack.enter_context(pages.showing(target.arguments(work.database)))]
         if work.operation == "burst":
             return [stack.enter_context(bursts.writing(target.arguments(work.database)))]
-        callers = (
-            operations(thread, work.database, on_leader=work.on_leader, named_rows=work.named_rows)
-            for thread in range(work.threads)
-        )
+        options = {"on_leader": work.on_leader, "named_rows": work.named_rows, "concurrent": work.is_concurrent}
+        callers = (operations(thread, work.database, **options) for thread in range(work.threads))
         return [getattr(caller, work.operation) for caller in callers]
 
     with ThreadPoolExecutor(THREADS) as threads:

@@ -8,6 +8,8 @@ from typing import Any, Final, NamedTuple
 
 import psycopg
 
+import dbaccessor
+
 BLOG: Final = "main"
 # The number of tables in each of the other databases. All operations use the `item` table.
 TABLES: Final = {"narrow": 1, "wide": 300}
@@ -19,9 +21,14 @@ VISIT_SQL: Final = "UPDATE item SET visits = visits + 1 WHERE id = ?"
 
 _STEPS_OF_LONG_TRANSACTION: Final = 10
 # How much one call of an operation adds to `item.visits`.
-VISITS: Final = {"visit": 1, "transact": 1, "transact_long": _STEPS_OF_LONG_TRANSACTION, "burst": BURST_WRITES}
+VISITS: Final = {
+    **dict.fromkeys(("visit", "transact", "contend"), 1),
+    "transact_long": _STEPS_OF_LONG_TRANSACTION,
+    "burst": BURST_WRITES,
+}
 
 _ROWS_PER_WRITER: Final = 500
+_CONTENDED_ROWS: Final = 10
 _UP_TO: Final = "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {}) INSERT INTO"
 _BODY: Final = "word " * 40
 _BLOG_SCHEMA: Final = (
@@ -50,7 +57,7 @@ class Workload(NamedTuple):
     `operation` is a method of `Operations`, "show_page" or "burst".
 
     Our callers run on a follower's host. With `on_leader`, they do not read from its replica. With `is_remote`, they
-    run on another machine, as a related application does.
+    run on another machine, as a related application does. With `is_concurrent`, they use BEGIN CONCURRENT.
     """
 
     operation: str
@@ -62,8 +69,11 @@ class Workload(NamedTuple):
     on_leader: bool = False
     is_remote: bool = False
     pause_seconds: float = 0
+    is_concurrent: bool = False
 
 
+_MANY_WRITERS: Final = Workload("transact", "narrow", processes=PROCESSES, threads=THREADS)
+_CONTENDERS: Final = _MANY_WRITERS._replace(operation="contend")
 WORKLOADS: Final = {
     "autocommit, 1 table": Workload("visit", "narrow"),
     "autocommit, 300 tables": Workload("visit", "wide"),
@@ -74,8 +84,11 @@ WORKLOADS: Final = {
     "4 processes' transactions": Workload("transact", "narrow", processes=PROCESSES),
     "16 writers' autocommit, 1 table": Workload("visit", "narrow", processes=PROCESSES, threads=THREADS),
     "16 writers' autocommit, 300 tables": Workload("visit", "wide", processes=PROCESSES, threads=THREADS),
-    "16 writers' transactions, 1 table": Workload("transact", "narrow", processes=PROCESSES, threads=THREADS),
+    "16 writers' transactions, 1 table": _MANY_WRITERS,
     "16 writers' transactions, 300 tables": Workload("transact", "wide", processes=PROCESSES, threads=THREADS),
+    "16 writers' concurrent transactions": _MANY_WRITERS._replace(is_concurrent=True),
+    "16 writers' transactions on 10 rows": _CONTENDERS,
+    "16 writers' concurrent transactions on 10 rows": _CONTENDERS._replace(is_concurrent=True),
     f"burst of {BURST_WRITES} asyncio writes": Workload("burst", "narrow"),
     "executemany of 500 rows": Workload("insert_many"),
     "point read": Workload("read_row"),
@@ -87,6 +100,10 @@ WORKLOADS: Final = {
     "10,000 named rows without local reads": Workload("read_rows", named_rows=True, on_leader=True),
     "remote autocommit": Workload("visit", "narrow", is_remote=True),
     "remote transaction": Workload("transact", "narrow", is_remote=True),
+    "remote 16 writers' transactions": _MANY_WRITERS._replace(is_remote=True),
+    "remote 16 writers' concurrent transactions": _MANY_WRITERS._replace(is_remote=True, is_concurrent=True),
+    "remote 16 writers' transactions on 10 rows": _CONTENDERS._replace(is_remote=True),
+    "remote 16 writers' concurrent transactions on 10 rows": _CONTENDERS._replace(is_remote=True, is_concurrent=True),
     "remote point read": Workload("read_row", is_remote=True),
     "remote 10,000 tuples": Workload("read_rows", is_remote=True),
     "remote 10,000 named rows": Workload("read_rows", named_rows=True, is_remote=True),
@@ -140,7 +157,7 @@ def count_visits(db: Any) -> int:
 
 
 class Operations:
-    """One thread's work on a connection with autocommit. Threads with different `writer` numbers share no item."""
+    """One thread's work on a connection with autocommit. Only in `contend` do different writers share an item."""
 
     def __init__(self, db: Any, writer: int) -> None:
         self._db = db
@@ -150,6 +167,7 @@ class Operations:
     def visit(self) -> None:
         self._run(VISIT_SQL, random.choice(self._items))
 
+    @dbaccessor.retry_conflicts
     def transact(self) -> None:
         with self._db.transaction():
             self._run_five_statements()
@@ -158,6 +176,9 @@ class Operations:
         with self._db.transaction():
             for _ in range(_STEPS_OF_LONG_TRANSACTION):
                 self._run_five_statements()
+
+    def contend(self) -> None:
+        self._read_and_write(random.randint(1, _CONTENDED_ROWS))
 
     def insert_many(self) -> None:
         sql = "INSERT INTO reading (sensor, unit, value) VALUES (?, ?, ?)".replace("?", self._placeholder)
@@ -172,6 +193,13 @@ class Operations:
 
     def read_rows(self) -> None:
         self._run("SELECT id, text FROM remark").fetchall()
+
+    @dbaccessor.retry_conflicts
+    def _read_and_write(self, item: int) -> None:
+        lock = " FOR UPDATE" if isinstance(self._db, psycopg.Connection) else ""
+        with self._db.transaction():
+            (visits,) = self._run(f"SELECT visits FROM item WHERE id = ?{lock}", item).fetchone()
+            self._run("UPDATE item SET visits = ? WHERE id = ?", visits + 1, item)
 
     def _run_five_statements(self) -> None:
         one, other = random.choices(self._items, k=2)
