@@ -68,9 +68,9 @@ EXPORT void dbaccessor_explain_transaction_limit(const char *reason)
 }
 
 /* Any thread may call the next two functions until the node is destroyed. */
-EXPORT void dbaccessor_set_part_pages(dqlite_node *node, uint32_t pages)
+EXPORT void dbaccessor_set_split_pages(dqlite_node *node, uint32_t pages)
 {
-	node->config.part_pages = pages;
+	node->config.split_pages = pages;
 }
 
 EXPORT bool dbaccessor_has_read_parts(const dqlite_node *node)

@@ -30,6 +30,7 @@ TESTS = {
     "empty_writes": "tests/functional/dbaccessor/client/test_empty_writes.py",
     "held_responses": "tests/functional/dbaccessor/dqlite/test_held_responses.py",
     "large_entries": "tests/functional/dbaccessor/dqlite/test_large_entries.py",
+    "parts": "tests/functional/dbaccessor/dqlite/test_parts.py",
     "deep_statements": "tests/functional/dbaccessor/dqlite/test_deep_statements.py",
     "sqlite_patches": "tests/functional/dbaccessor/dqlite/test_sqlite_patches.py",
     "replace_patch": "tests/functional/dbaccessor/dqlite/test_replace_patch.py",

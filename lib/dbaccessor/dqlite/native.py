@@ -35,7 +35,7 @@ uint64_t dbaccessor_stored_index(dqlite_node *n);
 uint64_t dbaccessor_last_index(dqlite_node *n);
 void dbaccessor_pace_snapshots(dqlite_node *n, unsigned threshold, unsigned trailing);
 bool dbaccessor_is_taking_snapshot(dqlite_node *n);
-void dbaccessor_set_part_pages(dqlite_node *n, uint32_t pages);
+void dbaccessor_set_split_pages(dqlite_node *n, uint32_t pages);
 bool dbaccessor_has_read_parts(dqlite_node *n);
 
 const char *dbaccessor_disk_failure(dqlite_node *n);

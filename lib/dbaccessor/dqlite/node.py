@@ -132,11 +132,11 @@ class Node:
         with self._settings_lock:
             return self._handle is not None and bool(self._library.c.dbaccessor_is_taking_snapshot(self._handle))
 
-    def set_part_bytes(self, part_bytes: int) -> None:
-        """Replicate each transaction of more than twice this size in parts of this size."""
+    def set_split_bytes(self, split_bytes: int) -> None:
+        """Replicate each transaction of more than this size in parts."""
         with self._settings_lock:
             if self._handle is not None:
-                self._library.c.dbaccessor_set_part_pages(self._handle, part_bytes // size_limits.PAGE_BYTES)
+                self._library.c.dbaccessor_set_split_pages(self._handle, split_bytes // size_limits.PAGE_BYTES)
 
     def has_read_parts(self) -> bool:
         """Return whether the node has applied a part of a transaction since it started."""
@@ -176,7 +176,7 @@ class Node:
         connect_code = c.dqlite_node_set_connect_func(handle, self._callback, self._library.ffi.NULL)
         yield "setting the connect function", connect_code
         yield "setting the latency", c.dqlite_node_set_network_latency_ms(handle, self._latency_ms)
-        c.dbaccessor_set_part_pages(handle, size_limits.for_part(sends_parts=False) // size_limits.PAGE_BYTES)
+        c.dbaccessor_set_split_pages(handle, size_limits.for_split(sends_parts=False) // size_limits.PAGE_BYTES)
         yield "setting the busy timeout", c.dqlite_node_set_busy_timeout(handle, _BUSY_TIMEOUT_MS)
         # Prevent a snapshot during startup. After `recover`, it would get term 1 and so be treated as the oldest one.
         threshold = trailing = snapshot_pace.MAX_KEPT_ENTRIES

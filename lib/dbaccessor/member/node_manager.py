@@ -89,9 +89,9 @@ class NodeManager:
         """Return whether the running node has applied a part of a transaction."""
         return self._node is not None and self._node.has_read_parts()
 
-    def set_part_bytes(self, part_bytes: int) -> None:
+    def set_split_bytes(self, split_bytes: int) -> None:
         if self._node is not None:
-            self._node.set_part_bytes(part_bytes)
+            self._node.set_split_bytes(split_bytes)
 
     def log_indexes(self) -> tuple[int, int] | None:
         """Return raft's commit index and last index, or None if no node is running."""

@@ -53,7 +53,7 @@ class TransactionLimit:
             free_memory={member: room.memory_bytes for member, room in rooms.items() if room.memory_bytes is not None},
             free_disk={member: room.disk_bytes for member, room in rooms.items() if room.disk_bytes is not None},
         )
-        self.node.set_part_bytes(size_limits.for_part(sends_parts=sends_parts))
+        self.node.set_split_bytes(size_limits.for_split(sends_parts=sends_parts))
         native.load().guards.apply_limits()
 
 

@@ -275,7 +275,7 @@ class InProcess(Cluster):
 class Processes(Cluster):
     """Nodes in separate processes on loopback ports, which can be killed, frozen and thawed.
 
-    A change to `latency_ms`, `part_bytes` or `environment` applies to nodes that are started afterwards.
+    A change to `latency_ms`, `split_bytes` or `environment` applies to nodes that are started afterwards.
     """
 
     def __init__(self, folder: Path, count: int, *, guarded: bool = True) -> None:
@@ -285,7 +285,7 @@ class Processes(Cluster):
         self.ports = dict(enumerate(_free_ports(count)))
         self.children: dict[int, preloaded.Process] = {}
         self.latency_ms = LATENCY_MS
-        self.part_bytes = size_limits.PART_BYTES
+        self.split_bytes = size_limits.SPLIT_BYTES
         self.environment: dict[str, str] = {}
 
     def from_outside(self) -> Processes:
@@ -307,7 +307,7 @@ class Processes(Cluster):
             "directory": str(self.directory(index)),
             "ports": {self.name(i): self.ports[i] for i in self.ids},
             "latency_ms": self.latency_ms,
-            "part_bytes": self.part_bytes,
+            "split_bytes": self.split_bytes,
             "guarded": self.guarded,
         }
         words = [json.dumps(described)]
@@ -402,7 +402,7 @@ def _run_child(described: dict[str, Any]) -> None:
         latency_ms=described["latency_ms"],
     )
     child.start()
-    child.set_part_bytes(described["part_bytes"])
+    child.set_split_bytes(described["split_bytes"])
     print("ready", flush=True)
     if sys.stdin.readline():
         child.stop()

@@ -38,7 +38,7 @@ def main() -> int:
     folder, seed = Path(sys.argv[1]), int(sys.argv[2])
     name = f"inside-{Path(sys.argv[sys.argv.index('--state-dir') + 1]).name}-{os.getpid()}"
     if seed % 2:
-        size_limits.PART_BYTES = size_limits.PAGE_BYTES
+        size_limits.SPLIT_BYTES = 2 * size_limits.PAGE_BYTES
     real_run = Worker.run
 
     async def run(self: Worker) -> None:

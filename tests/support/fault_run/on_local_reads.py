@@ -68,7 +68,7 @@ class Stage:
             variables["PYTHONPATH"] = self._release
         else:
             words += "--metrics-listen", bank_client.METRICS_HOST
-            program = served_members.with_size_limits(PART_BYTES=64 << 10)
+            program = served_members.with_size_limits(SPLIT_BYTES=256 << 10)
         log = self.root / f"member-{n}.log"
         self._members[n] = served_members.serve(
             *words, variables=variables, log=log, through=self._on_host(n), program=program

@@ -165,7 +165,9 @@ def leases_of_controllers(root, mib, mbit):
         cluster.settled(3)
         wait_until(lambda: count(renewed), "a lease")
         addresses = [cluster.address(n) for n in range(3)]
-        large, other = (dbaccessor.connect(members=addresses, database=name) for name in ("app-large", "app-other"))
+        for name in (names := ("app-large", "app-other")):
+            cluster.add_application(name)
+        large, other = (dbaccessor.connect(members=addresses, database=name) for name in names)
         for db in (large, other):
             db.executescript("CREATE TABLE t (id INTEGER PRIMARY KEY, content BLOB)")
         limit_rate(mbit)

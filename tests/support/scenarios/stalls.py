@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import http.client
+import json
 import sqlite3
 import ssl
 import subprocess
@@ -52,6 +53,14 @@ def three_hosts(root, leader_library=None):
     with ThreadPoolExecutor() as pool, CutCluster(root) as cluster:
         if leader_library:
             cluster.variables[0] = {"PYTHONPATH": leader_library}
+        else:  # A transaction in parts would keep committing on the links that these scenarios can use.
+            constants = {"dbaccessor.dqlite.workarounds.size_limits.SPLIT_BYTES": 64 * MIB}
+            cluster.program = [
+                "-m",
+                "programs.hurried",
+                "controllerd",
+                json.dumps({"constants": constants, "packages": []}),
+            ]
         for n in range(3):
             # With a large window, a sudden rate limit drops so many packets that it can cause an election.
             on_host(cluster, n, "ip route replace 10.88.0.0/24 dev eth0 window 10000")

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-# The other commits wait for one part at most. A transaction is only split if it has more than two.
-PART_BYTES = 2 << 20
+# A larger transaction is replicated in parts of a quarter of this size. The other commits wait for two of them.
+SPLIT_BYTES = 4 << 20
 # After the last part, each member applies the whole transaction without a break, and all other commits wait for that.
 MAX_COMMIT_BYTES: Final = 512 << 20
 MAX_LONE_COMMIT_BYTES: Final = 2 << 30
@@ -77,13 +77,13 @@ def _limit(size_bytes: int, cause: str = "", remedy: str = "") -> CommitLimit:
     return CommitLimit(size_bytes, reason)
 
 
-def for_part(*, sends_parts: bool) -> int:
-    """Return the size of a part. Without `sends_parts`, no transaction within the limit is large enough to be split.
+def for_split(*, sends_parts: bool) -> int:
+    """Return the size above which a transaction is split. Without `sends_parts`, that is above the limit.
 
     A larger one may just be committing when the limit drops. It must be split, because libdqlite never delivers a
     message of more than 500 MiB.
     """
-    return PART_BYTES if sends_parts else MAX_WHOLE_COMMIT_BYTES
+    return SPLIT_BYTES if sends_parts else 2 * MAX_WHOLE_COMMIT_BYTES
 
 
 # The settings of the node in this process. `dbaccessor.member` sets them, and the node's threads read them.

@@ -36,10 +36,10 @@ SEEDS = [int(seed) for seed in os.environ.get("HA_CONTROLLER_SEEDS", "").split()
 
 
 @contextlib.contextmanager
-def cluster(root, count, part_bytes=PAGE, environment=()):
+def cluster(root, count, split_bytes=4 * PAGE, environment=()):
     with contextlib.closing(dqlite_nodes.Processes(root, count)) as nodes:
         nodes.latency_ms = 30
-        nodes.part_bytes = part_bytes
+        nodes.split_bytes = split_bytes
         nodes.environment = dict(environment)
         asyncio.run(nodes.grow())
         asyncio.run(nodes.wait_for_equal_logs())
@@ -124,22 +124,22 @@ def test_other_databases_commit_between_the_parts_and_readers_see_none_of_them(t
         assert_same_pages(nodes)
 
 
-def test_a_transaction_of_up_to_two_parts_is_one_entry(tmp_path):
-    with cluster(tmp_path, 1, part_bytes=8 * PAGE) as nodes:
+def test_only_a_transaction_above_the_threshold_is_split(tmp_path):
+    with cluster(tmp_path, 1, split_bytes=16 * PAGE) as nodes:
         before = len(parts.in_log(nodes.directory(0)))
         run(nodes, REWRITE, 1, 14)  # With the first page and the table's root, that makes 16 pages.
         run(nodes, REWRITE, 1, 15, database="other")
 
         entries = [frames[:3] for frames in parts.in_log(nodes.directory(0))[before:]]
 
-    assert entries == [("main", 0, True), ("other", 1, False), ("other", 2, False), ("other", 3, True)]
+    assert entries == [("main", 0, True), *(("other", part, part == 5) for part in range(1, 6))]
 
 
 @pytest.mark.parametrize("is_recovered", [False, True], ids=["restart", "forced recovery"])
 def test_a_log_that_ends_at_any_part_has_all_or_nothing(tmp_path, is_recovered):
-    with cluster(tmp_path, 1, part_bytes=2 * PAGE) as nodes:
+    with cluster(tmp_path, 1, split_bytes=8 * PAGE) as nodes:
         run(nodes, REWRITE, 1, 1)
-        run(nodes, REWRITE, 2, 6)
+        run(nodes, REWRITE, 2, 8)
         nodes.kill(0)
         directory = nodes.directory(0)
         whole_log = shutil.copytree(directory, tmp_path / "whole")
@@ -154,17 +154,17 @@ def test_a_log_that_ends_at_any_part_has_all_or_nothing(tmp_path, is_recovered):
                 node.recover(directory, nodes.ids[0], nodes.name(0))
             nodes.start(0)
 
-            assert run(nodes, SUMMARY) == [(2, 6, 1) if last.is_commit else (1, 1, 1)]
+            assert run(nodes, SUMMARY) == [(2, 8, 1) if last.is_commit else (1, 1, 1)]
             assert_same_pages(nodes)
-            run(nodes, REWRITE, 3, 9)
-            assert run(nodes, SUMMARY) == [(3, 9, 1)]
+            run(nodes, REWRITE, 3, 12)
+            assert run(nodes, SUMMARY) == [(3, 12, 1)]
             assert_same_pages(nodes)
             nodes.kill(0)
 
 
 def test_a_node_never_passes_a_missing_part(tmp_path):
-    with cluster(tmp_path, 1, part_bytes=2 * PAGE) as nodes:
-        run(nodes, REWRITE, 1, 6)
+    with cluster(tmp_path, 1, split_bytes=8 * PAGE) as nodes:
+        run(nodes, REWRITE, 1, 8)
         nodes.kill(0)
         first, second, *_ = [frames for frames in parts.in_log(nodes.directory(0)) if frames.part]
         content = first.segment.read_bytes()
@@ -273,7 +273,7 @@ def test_large_transactions_take_turns_and_fail_definitely_when_the_leader_steps
 
 
 def test_a_medium_transaction_does_not_wait_for_its_turn_and_makes_the_parts_grow(tmp_path):
-    with cluster(tmp_path, 1, part_bytes=2 * PAGE) as nodes, begin_rewrite(nodes, 1, 6000) as link:
+    with cluster(tmp_path, 1, split_bytes=8 * PAGE) as nodes, begin_rewrite(nodes, 1, 6000) as link:
         wait_for_parts(nodes, 0, 1)
         with WireLink(nodes.ports[0], "other") as other:
             for generation in range(6000):
@@ -308,7 +308,7 @@ def test_no_snapshot_is_taken_while_parts_are_pending_and_any_later_commit_disca
 
 @pytest.mark.long
 def test_a_follower_takes_a_snapshot_between_two_transactions_that_it_receives_at_once(tmp_path):
-    with cluster(tmp_path, 3, part_bytes=4 * PAGE) as nodes:
+    with cluster(tmp_path, 3, split_bytes=16 * PAGE) as nodes:
         index = leader(nodes)
         slow = (index + 1) % 3
         with begin_rewrite(nodes, 1, 12_000) as first:
@@ -331,7 +331,7 @@ def test_a_follower_takes_a_snapshot_between_two_transactions_that_it_receives_a
 @pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_follower_with_pending_parts_installs_a_snapshot_while_others_are_pending(tmp_path):
-    with cluster(tmp_path, 3, part_bytes=16 * PAGE) as nodes:
+    with cluster(tmp_path, 3, split_bytes=64 * PAGE) as nodes:
         index = leader(nodes)
         follower = (index + 1) % 3
         with begin_rewrite(nodes, 1, 4000) as link:
@@ -376,7 +376,7 @@ def test_a_lack_of_memory_during_the_parts_leaves_all_or_nothing(tmp_path, seed)
 @pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_transaction_is_rolled_back_if_the_others_write_too_much_meanwhile(tmp_path):
-    with cluster(tmp_path, 1, part_bytes=MIB // 4) as nodes, contextlib.ExitStack() as stack:
+    with cluster(tmp_path, 1, split_bytes=MIB) as nodes, contextlib.ExitStack() as stack:
         others = [stack.enter_context(WireLink(nodes.ports[0], f"other-{n}")) for n in range(24)]
         for other in others:
             other.run(CREATE)

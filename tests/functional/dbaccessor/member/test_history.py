@@ -92,7 +92,7 @@ def export(cluster, member, requested):
 
 def start(cluster, member, **constants):
     constants = {"REPLAY_BYTES": 12 << 20, "TIDY_SECONDS": 1, **constants}
-    small_parts = {"dbaccessor.dqlite.workarounds.size_limits.PART_BYTES": 16 << 10}
+    small_parts = {"dbaccessor.dqlite.workarounds.size_limits.SPLIT_BYTES": 64 << 10}
     overrides = json.dumps({f"{KEEPER}.{name}": value for name, value in constants.items()} | small_parts)
     cluster.program = ["-m", "programs.stepped_clock", overrides]
     cluster.start(member)

@@ -62,7 +62,7 @@ def read_replica(members, n):
 
 
 def test_backups_and_replicas_have_none_of_the_parts_and_then_all(tmp_path):
-    with cluster(tmp_path, PART_BYTES=4096) as (members, db), ThreadPoolExecutor(1) as pool:
+    with cluster(tmp_path, SPLIT_BYTES=4 * 4096) as (members, db), ThreadPoolExecutor(1) as pool:
         follower = (members.leader() + 1) % 3
         commit = pool.submit(rewrite, db, 2, ROWS)
         wait_until(lambda: count_pending(members, follower) > 50, "the first parts")
@@ -79,7 +79,7 @@ def test_backups_and_replicas_have_none_of_the_parts_and_then_all(tmp_path):
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("event", ["killed leader", "stopped leader", "rejoining follower"])
 def test_a_transaction_commits_once_whatever_happens_to_a_member(tmp_path, event):
-    with cluster(tmp_path, PART_BYTES=4096) as (members, db), ThreadPoolExecutor(1) as pool:
+    with cluster(tmp_path, SPLIT_BYTES=4 * 4096) as (members, db), ThreadPoolExecutor(1) as pool:
         leader = members.leader()
         victim = (leader + 1) % 3 if event == "rejoining follower" else leader
         db.execute("INSERT INTO t VALUES (0, 0, 0)")
@@ -99,7 +99,7 @@ def test_a_transaction_commits_once_whatever_happens_to_a_member(tmp_path, event
 
 @pytest.mark.long
 def test_a_commit_may_take_longer_than_wait_seconds_and_other_writers_learn_why_they_wait(tmp_path):
-    with cluster(tmp_path, PART_BYTES=4096) as (members, _), ThreadPoolExecutor(1) as pool:
+    with cluster(tmp_path, SPLIT_BYTES=4 * 4096) as (members, _), ThreadPoolExecutor(1) as pool:
         db, other = (dbaccessor.connect(**members.outside, wait_seconds=2.5) for _ in range(2))
         leader = members.leader()
         commit = pool.submit(rewrite, db, 2, 4 * ROWS)

@@ -36,7 +36,7 @@ def test_the_lowest_limit_applies_and_names_its_cause(arguments, mib, facts):
 
 
 def test_without_parts_nothing_within_the_limit_is_split_and_nothing_is_too_large_for_a_message():
-    largest_whole_bytes = 2 * size_limits.for_part(sends_parts=False)
+    largest_whole_bytes = size_limits.for_split(sends_parts=False)
 
     assert limit(sends_parts=False).size_bytes < largest_whole_bytes < protocol.MAX_PAYLOAD
 
