@@ -381,9 +381,9 @@ int dbaccessor_is_volatile(sqlite3_stmt *statement)
 	return is_volatile;
 }
 
-/* Within an SQL function, return whether its statement is the only one that runs, and does not use the database. Only
- * then may the function end a transaction or roll back to a savepoint. */
-int dbaccessor_is_lone_call(sqlite3 *db)
+/* Return whether this SQL function's statement is the only one that runs, and does not use the database. Only then may
+ * the function end a transaction or roll back to a savepoint. An R-Tree's open blob handle does not count as running. */
+int dbaccessor_is_lone_call(sqlite3_context *context)
 {
-	return db->nVdbeActive == 1 && db->nVdbeRead == 0;
+	return context->pVdbe->db->nVdbeExec == 1 && !context->pVdbe->bIsReader;
 }

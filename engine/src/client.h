@@ -58,6 +58,7 @@ struct concurrent {
 	bool is_private; /* The connection's open transaction is adding to the transcript. */
 	bool is_complete; /* The transcript is ready to be repeated. */
 	bool needs_lock; /* The present statement fails, because it cannot run in a private transaction. */
+	bool has_lacked_memory; /* That has just ended the private transaction. */
 	struct transcript *repeated; /* The one that is running on this connection, which may be a guest's. */
 };
 
@@ -95,6 +96,7 @@ struct client {
 	bool is_import;
 
 	struct concurrent concurrent;
+	struct rowids *held_rowids; /* It belongs to concurrent.c too. */
 
 	struct share share;
 	struct client *shared_client; /* The one whose shared write runs. */
@@ -178,6 +180,8 @@ bool concurrent_after_work(struct client *client);
 void concurrent_explain(struct client *client, int *code, const char **message);
 /* Call this only if the client's connection is closed, or has no private transaction. */
 void concurrent_forget(struct client *client);
+/* Call this once the client's last write transaction has become visible, or has failed. */
+void concurrent_release_rowids(struct client *client);
 
 /* series.c. Both run in the thread pool. The second is the authorizer's test for `compiling_series`. */
 int series_run(struct raft_io_async_work *work);

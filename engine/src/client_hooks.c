@@ -45,6 +45,7 @@ static void on_disconnect(struct gateway *gateway)
 {
 	struct client *client = gateway->host;
 	concurrent_forget(client);
+	concurrent_release_rowids(client);
 	budget_close_account(client->account);
 	free(client);
 }
@@ -194,6 +195,16 @@ static void on_tick(struct gateway *gateway)
 	client_reads_end_if_asked(gateway->host);
 }
 
+static void on_finished(struct exec *exec)
+{
+	struct client *client = ((struct gateway *)exec->data)->host;
+
+	database_load_note_statement(exec);
+	if (client->held_rowids != NULL && sqlite3_txn_state(exec->leader->conn, "main") != SQLITE_TXN_WRITE) {
+		concurrent_release_rowids(client);
+	}
+}
+
 static void on_count(struct gateway *gateway, uint64_t *last_insert_id, uint64_t *rows_affected)
 {
 	struct client *client = gateway->host;
@@ -330,7 +341,7 @@ EXPORT void dbaccessor_guard_node(dqlite_node *node, const struct python *callba
 		.tick = on_tick,
 		.explain = on_explain,
 		.count = on_count,
-		.finished = database_load_note_statement,
+		.finished = on_finished,
 		.admit_nul = on_admit_nul,
 		.refuse_write = on_refuse_write,
 		.admit_part = large_transactions_admit_part,

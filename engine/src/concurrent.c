@@ -21,13 +21,29 @@ enum { ENTER, WAIT };
 int dbaccessor_set_private(sqlite3 *db, int is_private);
 void dbaccessor_choose_rowids(sqlite3 *db, int (*choose)(void *, sqlite3_stmt *, unsigned, sqlite3_int64 *),
 			      void *data);
-unsigned dbaccessor_schema_version(sqlite3 *db);
-int dbaccessor_is_lone_call(sqlite3 *db);
+int dbaccessor_is_lone_call(sqlite3_context *context);
 
 void concurrent_forget(struct client *client)
 {
 	transcript_close(client->concurrent.transcript);
 	client->concurrent = (struct concurrent){ 0 };
+}
+
+/* Keep the counters for as long as this client has the write lock. A snapshot that begins meanwhile lacks its rows. */
+static bool hold_rowids(struct client *client)
+{
+	if (client->held_rowids == NULL) {
+		client->held_rowids = rowids_open(client->gateway->leader->db);
+	}
+	return client->held_rowids != NULL;
+}
+
+void concurrent_release_rowids(struct client *client)
+{
+	if (client->held_rowids != NULL) {
+		rowids_close(client->held_rowids);
+		client->held_rowids = NULL;
+	}
 }
 
 /* Return false if the private transaction is still open. */
@@ -84,8 +100,7 @@ static void begin_concurrent(sqlite3_context *context, int count, sqlite3_value 
 	(void)count, (void)arguments;
 	struct client *client = sqlite3_user_data(context);
 
-	if (client->concurrent.is_private || !sqlite3_get_autocommit(client->db) ||
-	    !dbaccessor_is_lone_call(client->db)) {
+	if (client->concurrent.is_private || !sqlite3_get_autocommit(client->db) || !dbaccessor_is_lone_call(context)) {
 		sqlite3_result_error(context, "cannot start a transaction within a transaction", -1);
 		return;
 	}
@@ -102,7 +117,7 @@ static void end_concurrent(sqlite3_context *context, int count, sqlite3_value **
 	(void)count, (void)arguments;
 	struct client *client = sqlite3_user_data(context);
 
-	if (client->concurrent.is_private && dbaccessor_is_lone_call(client->db) &&
+	if (client->concurrent.is_private && dbaccessor_is_lone_call(context) &&
 	    client_sql_run_own(client, client->db, "ROLLBACK") == SQLITE_OK) {
 		client->concurrent.is_complete = leave(client);
 	}
@@ -114,12 +129,12 @@ static void repeat(sqlite3_context *context, int count, sqlite3_value **argument
 	struct client *host = sqlite3_user_data(context);
 	struct client *client = host->runs_shared_sql ? host->shared_client : host;
 
-	if (!client->concurrent.is_complete || !dbaccessor_is_lone_call(host->db) || sqlite3_get_autocommit(host->db) ||
+	if (!client->concurrent.is_complete || !dbaccessor_is_lone_call(context) || sqlite3_get_autocommit(host->db) ||
 	    sqlite3_txn_state(host->db, "main") != SQLITE_TXN_WRITE) {
 		sqlite3_result_error(context, "there is no concurrent transaction to repeat under the write lock", -1);
 		return;
 	}
-	int code = client_sql_run_own(host, host->db, LOAD_SCHEMA);
+	int code = hold_rowids(host) ? client_sql_run_own(host, host->db, LOAD_SCHEMA) : SQLITE_NOMEM;
 	if (code == SQLITE_OK) {
 		host->concurrent.repeated = client->concurrent.transcript;
 		code = transcript_repeat(client->concurrent.transcript, host->db);
@@ -149,8 +164,7 @@ static int choose_rowid(void *data, sqlite3_stmt *statement, unsigned root_page,
 	if (concurrent->is_private || *rowid % ROWID_STRIDE != 0) {
 		return SQLITE_OK;
 	}
-	struct table_key key = { root_page, dbaccessor_schema_version(client->db) };
-	return rowids_note_taken(client->gateway->leader->db, key, *rowid);
+	return hold_rowids(client) ? rowids_note_taken(client->held_rowids, root_page, *rowid) : SQLITE_NOMEM;
 }
 
 bool concurrent_after_work(struct client *client)
@@ -163,6 +177,7 @@ bool concurrent_after_work(struct client *client)
 	bool has_omission = transcript_take_omission(concurrent->transcript);
 	if (leave(client)) {
 		concurrent_forget(client);
+		concurrent->has_lacked_memory = client->account->refusal == REFUSED_FOR_OWN_MEMORY;
 	}
 	concurrent->needs_lock |= has_omission && concurrent->is_private;
 	return !has_omission;
@@ -173,10 +188,16 @@ void concurrent_explain(struct client *client, int *code, const char **message)
 	if (client->concurrent.needs_lock && client->account->refusal == NOT_REFUSED) {
 		*code = NEEDS_LOCK;
 		*message = "this statement cannot run in a concurrent transaction: use BEGIN IMMEDIATE";
+	} else if (client->concurrent.has_lacked_memory && *code == SQLITE_NOMEM) {
+		client->account->refusal = NOT_REFUSED;
+		*message =
+		    "the concurrent transaction needs more memory than the leader's limit for all statements, which"
+		    " includes its changed pages: use BEGIN IMMEDIATE";
 	} else if (*code == SQLITE_BUSY_SNAPSHOT && client->concurrent.is_complete) {
 		concurrent_forget(client);
 	}
 	client->concurrent.needs_lock = false;
+	client->concurrent.has_lacked_memory = false;
 }
 
 static const struct {
@@ -193,6 +214,7 @@ int concurrent_set_up(struct client *client, sqlite3 *db)
 	int code = SQLITE_OK;
 
 	concurrent_forget(client);
+	concurrent_release_rowids(client);
 	dbaccessor_choose_rowids(db, choose_rowid, client);
 	for (size_t n = 0; n < sizeof FUNCTIONS / sizeof *FUNCTIONS && code == SQLITE_OK; n++) {
 		code = sqlite3_create_function(db, FUNCTIONS[n].name, 0, SQLITE_UTF8 | SQLITE_DIRECTONLY, client,

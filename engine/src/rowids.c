@@ -7,7 +7,7 @@
 
 struct counter {
 	struct counter *next;
-	struct table_key key;
+	unsigned root_page;
 	sqlite3_int64 last_reserved;
 	uint64_t last_transaction;
 	sqlite3_int64 last_taken;
@@ -39,21 +39,17 @@ static struct rowids **find_database(const void *database)
 	return link;
 }
 
-/* Hold the lock. Return NULL without memory. A transaction with an outdated schema cannot commit, so one counter for
- * each root page is enough. */
-static struct counter *find_counter(struct rowids *rowids, struct table_key key)
+/* Hold the lock. Return NULL without memory. A table that inherits a dropped one's counter merely gets higher ids. */
+static struct counter *find_counter(struct rowids *rowids, unsigned root_page)
 {
 	struct counter *counter = rowids->counters;
 
-	while (counter != NULL && counter->key.root_page != key.root_page) {
+	while (counter != NULL && counter->root_page != root_page) {
 		counter = counter->next;
 	}
 	if (counter == NULL && (counter = sqlite3_malloc(sizeof *counter)) != NULL) {
-		*counter = (struct counter){ .next = rowids->counters, .key = key };
+		*counter = (struct counter){ .next = rowids->counters, .root_page = root_page };
 		rowids->counters = counter;
-	}
-	if (counter != NULL && (int)(key.schema_version - counter->key.schema_version) > 0) {
-		*counter = (struct counter){ .next = counter->next, .key = key };
 	}
 	return counter;
 }
@@ -87,11 +83,11 @@ void rowids_close(struct rowids *rowids)
 	pthread_mutex_unlock(&lock);
 }
 
-int rowids_reserve(struct rowids *rowids, struct table_key key, uint64_t transaction, sqlite3_int64 *rowid)
+int rowids_reserve(struct rowids *rowids, unsigned root_page, uint64_t transaction, sqlite3_int64 *rowid)
 {
 	pthread_mutex_lock(&lock);
-	struct counter *counter = find_counter(rowids, key);
-	if (counter != NULL && counter->key.schema_version == key.schema_version) {
+	struct counter *counter = find_counter(rowids, root_page);
+	if (counter != NULL) {
 		sqlite3_int64 largest = larger(*rowid - 1, larger(counter->last_reserved, counter->last_taken));
 		/* Without room, SQLite's own choice stays, and concurrent inserts conflict. */
 		if (largest < INT64_MAX - 2 * ROWID_STRIDE) {
@@ -105,22 +101,21 @@ int rowids_reserve(struct rowids *rowids, struct table_key key, uint64_t transac
 	return counter == NULL ? SQLITE_NOMEM : SQLITE_OK;
 }
 
-int rowids_note_taken(const void *database, struct table_key key, sqlite3_int64 rowid)
+int rowids_note_taken(struct rowids *rowids, unsigned root_page, sqlite3_int64 rowid)
 {
 	pthread_mutex_lock(&lock);
-	struct rowids *rowids = *find_database(database);
-	struct counter *counter = rowids == NULL ? NULL : find_counter(rowids, key);
+	struct counter *counter = find_counter(rowids, root_page);
 	if (counter != NULL) {
 		counter->last_taken = larger(counter->last_taken, rowid);
 	}
 	pthread_mutex_unlock(&lock);
-	return rowids != NULL && counter == NULL ? SQLITE_NOMEM : SQLITE_OK;
+	return counter == NULL ? SQLITE_NOMEM : SQLITE_OK;
 }
 
-bool rowids_is_overtaken(struct rowids *rowids, struct table_key key, sqlite3_int64 rowid)
+bool rowids_is_overtaken(struct rowids *rowids, unsigned root_page, sqlite3_int64 rowid)
 {
 	pthread_mutex_lock(&lock);
-	const struct counter *counter = find_counter(rowids, key);
+	const struct counter *counter = find_counter(rowids, root_page);
 	bool is_overtaken = counter == NULL || (counter->last_taken > 0 && rowid <= counter->last_taken);
 	pthread_mutex_unlock(&lock);
 	return is_overtaken;

@@ -12,6 +12,7 @@
 #include <uv.h>
 
 #include "client.h"
+#include "transcript.h"
 #include "src/bind.h"
 #include "src/protocol.h"
 #include "src/query.h"
@@ -117,8 +118,11 @@ static bool may_continue(const struct series *series)
 	bool has_room = series->header[STEP_COUNT] < MAX_STEPS && uv_hrtime() < series->deadline &&
 			buffer__offset(series->request->buffer) < MAX_ROWS_BYTES;
 
-	return (has_room || series->header[STEP_COUNT] == 0) && series->header[ERROR_CODE] == SQLITE_OK &&
-	       !series->lacks_memory && client->account->refusal == NOT_REFUSED && !client->gateway->leader->aborting &&
+	bool needs_lock = client->concurrent.is_private && transcript_is_full(client->concurrent.transcript);
+
+	return !needs_lock && (has_room || series->header[STEP_COUNT] == 0) &&
+	       series->header[ERROR_CODE] == SQLITE_OK && !series->lacks_memory &&
+	       client->account->refusal == NOT_REFUSED && !client->gateway->leader->aborting &&
 	       !sqlite3_get_autocommit(client->db) && is_in_write_transaction(client);
 }
 

@@ -9,6 +9,8 @@
 #include "src/raft/byte.h"
 
 #define DIGEST_BYTES 20
+/* A longer transaction takes the lock, and so needs no more of the memory that all statements share. */
+#define MAX_BYTES (4 << 20)
 
 /* engine/sqlite_appendix.c */
 unsigned dbaccessor_schema_version(sqlite3 *db);
@@ -39,14 +41,16 @@ struct transcript {
 	struct step *steps;
 	struct step **end;
 	const char *last_sql;
+	sqlite3_uint64 bytes;
 	bool is_repeating;
-	bool lacks_memory;
+	bool is_incomplete;
 	bool has_omission;
 
 	/* These describe the running statement. */
 	sqlite3_stmt *statement;
 	struct step *step;
 	int positions[LIST_COUNT];
+	sqlite3_int64 earlier_changes;
 	struct byteSha1 hash;
 };
 
@@ -103,7 +107,7 @@ static void store(struct transcript *transcript, enum list list, const void *val
 		*bytes = sqlite3_str_new(NULL);
 	}
 	sqlite3_str_append(*bytes, value, size);
-	transcript->lacks_memory |= sqlite3_str_errcode(*bytes) != SQLITE_OK;
+	transcript->is_incomplete |= sqlite3_str_errcode(*bytes) != SQLITE_OK;
 }
 
 /* Return false if the list is used up. */
@@ -143,14 +147,12 @@ bool transcript_is_running(const struct transcript *transcript, const sqlite3_st
 
 int transcript_choose_rowid(struct transcript *transcript, unsigned root_page, sqlite3_int64 *rowid)
 {
-	struct table_key key = { root_page, transcript->schema_version };
-
 	if (transcript->is_repeating) {
 		bool is_usable = load(transcript, ROWIDS, rowid, sizeof *rowid) &&
-				 !rowids_is_overtaken(transcript->rowids, key, *rowid);
+				 !rowids_is_overtaken(transcript->rowids, root_page, *rowid);
 		return is_usable ? SQLITE_OK : SQLITE_BUSY_SNAPSHOT;
 	}
-	int code = rowids_reserve(transcript->rowids, key, transcript->id, rowid);
+	int code = rowids_reserve(transcript->rowids, root_page, transcript->id, rowid);
 	store(transcript, ROWIDS, rowid, sizeof *rowid);
 	return code;
 }
@@ -188,9 +190,16 @@ static void hash_row(struct transcript *transcript, sqlite3_stmt *statement)
 	}
 }
 
+static void begin_digest(struct transcript *transcript)
+{
+	transcript->earlier_changes = sqlite3_total_changes64(sqlite3_db_handle(transcript->statement));
+	byteSha1Init(&transcript->hash);
+}
+
 /* Return the statement's result code. */
 static int finish_digest(struct transcript *transcript, uint8_t digest[DIGEST_BYTES])
 {
+	sqlite3 *db = sqlite3_db_handle(transcript->statement);
 	const char *message;
 	sqlite3_int64 changed_rows;
 	int code = dbaccessor_outcome(transcript->statement, &message, &changed_rows);
@@ -199,12 +208,32 @@ static int finish_digest(struct transcript *transcript, uint8_t digest[DIGEST_BY
 	hash_integer(transcript, code);
 	hash_bytes(transcript, message, strlen(message));
 	hash_integer(transcript, code == SQLITE_OK ? changed_rows : 0); /* An error has no row count. */
-	hash_integer(transcript, sqlite3_last_insert_rowid(sqlite3_db_handle(transcript->statement)));
+	/* A program also sees the rows that triggers and foreign keys have changed. */
+	hash_integer(transcript, code == SQLITE_OK ? sqlite3_total_changes64(db) - transcript->earlier_changes : 0);
+	hash_integer(transcript, sqlite3_last_insert_rowid(db));
 	byteSha1Digest(&transcript->hash, digest);
 	return code;
 }
 
 /* Recording */
+
+static sqlite3_uint64 step_bytes(struct step *step)
+{
+	sqlite3_uint64 bytes = sqlite3_msize(step) + sqlite3_msize(step->sql);
+
+	for (int n = 0; n < step->value_count; n++) {
+		sqlite3_value *value = step->values[n];
+		int type = value == NULL ? SQLITE_NULL : sqlite3_value_type(value);
+		bytes += sqlite3_msize(value);
+		bytes += type == SQLITE_TEXT || type == SQLITE_BLOB ? (unsigned)sqlite3_value_bytes(value) : 0;
+	}
+	return bytes;
+}
+
+bool transcript_is_full(const struct transcript *transcript)
+{
+	return transcript->bytes > MAX_BYTES;
+}
 
 static void begin_step(struct transcript *transcript, sqlite3_stmt *statement)
 {
@@ -213,35 +242,34 @@ static void begin_step(struct transcript *transcript, sqlite3_stmt *statement)
 	const char *sql = sqlite3_sql(statement);
 
 	if (step == NULL) {
-		transcript->lacks_memory = true;
+		transcript->is_incomplete = true;
 		return;
 	}
 	*step = (struct step){ .earlier_rowid = sqlite3_last_insert_rowid(sqlite3_db_handle(statement)) };
 	if (transcript->last_sql == NULL || strcmp(sql, transcript->last_sql) != 0) {
 		step->sql = sqlite3_mprintf("%s", sql);
-		transcript->lacks_memory |= step->sql == NULL;
+		transcript->is_incomplete |= step->sql == NULL;
 	}
 	for (; step->value_count < count; step->value_count++) {
 		step->values[step->value_count] = sqlite3_value_dup(
 		    dbaccessor_bound_value(statement, step->value_count));
-		transcript->lacks_memory |= step->values[step->value_count] == NULL;
+		transcript->is_incomplete |= step->values[step->value_count] == NULL;
 	}
 	transcript->statement = statement;
 	transcript->step = step;
-	byteSha1Init(&transcript->hash);
+	transcript->bytes += step_bytes(step);
+	begin_digest(transcript);
 }
 
 static void end_step(struct transcript *transcript)
 {
 	struct step *step = transcript->step;
 
-	if (finish_digest(transcript, step->digest) == SQLITE_SCHEMA) { /* SQLite compiles it again, and restarts it. */
-		free_step(step);
-	} else {
-		*transcript->end = step;
-		transcript->end = &step->next;
-		transcript->last_sql = step->sql == NULL ? transcript->last_sql : step->sql;
-	}
+	/* SQLite compiles an outdated statement again, and does not trace its second run. */
+	transcript->is_incomplete |= finish_digest(transcript, step->digest) == SQLITE_SCHEMA;
+	*transcript->end = step;
+	transcript->end = &step->next;
+	transcript->last_sql = step->sql == NULL ? transcript->last_sql : step->sql;
 	transcript->step = NULL;
 }
 
@@ -251,7 +279,7 @@ static int trace(unsigned event, void *data, void *statement, void *detail)
 	struct transcript *transcript = data;
 
 	if (event == SQLITE_TRACE_STMT && transcript->step == NULL && dbaccessor_is_callers_access(statement)) {
-		if (dbaccessor_is_volatile(statement)) {
+		if (dbaccessor_is_volatile(statement) || transcript_is_full(transcript)) {
 			transcript->has_omission = true;
 		} else {
 			begin_step(transcript, statement);
@@ -311,7 +339,7 @@ static int repeat_step(struct transcript *transcript, sqlite3 *db)
 	}
 	sqlite3_set_last_insert_rowid(db, step->earlier_rowid);
 	memset(transcript->positions, 0, sizeof transcript->positions);
-	byteSha1Init(&transcript->hash);
+	begin_digest(transcript);
 	while (sqlite3_step(transcript->statement) == SQLITE_ROW) {
 		hash_row(transcript, transcript->statement);
 	}
@@ -326,7 +354,7 @@ static int repeat_step(struct transcript *transcript, sqlite3 *db)
 int transcript_repeat(struct transcript *transcript, sqlite3 *db)
 {
 	/* The transcript lacks the statements that did not compile, and their errors depend on the schema. */
-	if (transcript->lacks_memory || transcript->schema_version != dbaccessor_schema_version(db)) {
+	if (transcript->is_incomplete || transcript->schema_version != dbaccessor_schema_version(db)) {
 		return SQLITE_BUSY_SNAPSHOT;
 	}
 	int code = inputs_take_from(db, &transcript->supply);

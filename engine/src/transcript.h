@@ -1,5 +1,5 @@
 /* The *transcript* of a concurrent transaction lists its statements, each with its values, its inputs (inputs.h), its
- * new rowids, and a digest of its outcome: the rows, the error, the row count and the last rowid.
+ * new rowids, and a digest of its outcome: the rows, the error, the row counts and the last rowid.
  *
  * It is recorded from what SQLite runs, so it is complete whichever requests the client has used. */
 
@@ -18,7 +18,8 @@ void transcript_close(struct transcript *transcript);
 /* Record the statements of this connection, which has loaded its snapshot's schema. Return SQLite's result code. */
 int transcript_record(struct transcript *transcript, sqlite3 *db);
 void transcript_detach(sqlite3 *db);
-/* Return whether a statement that cannot be repeated has run since the last call. The transcript leaves it out. */
+bool transcript_is_full(const struct transcript *transcript);
+/* Return whether a statement that does not fit, or cannot be repeated, has run since the last call. It is left out. */
 bool transcript_take_omission(struct transcript *transcript);
 
 /* Run the statements again, in the write transaction of a connection that has loaded the current schema. Return SQLITE_OK

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -42,6 +43,8 @@ class TransactionState:
     """Whether its queries run on a snapshot until its first write."""
     is_concurrent: bool = False
     """Whether it should run without the write lock. A job's session ignores this."""
+    admit_concurrent: Callable[[], bool] = bool
+    """Confirms that at its first statement, because under PEP 249's rules it begins when its predecessor ends."""
     expects_write: bool = False
     """Whether the program's current call is a write, so the queries that prepare for it need no snapshot."""
     is_implicit: bool = False

@@ -125,7 +125,8 @@ class Transactions:
         self._session.begin()
         if self.prefers_concurrent if concurrent is None else concurrent:
             self.lock_at_next_statement()  # It must not read from a snapshot either, which could also fail its write.
-            self._session.transaction.is_concurrent = conflicts.admit_transaction()
+            self._session.transaction.admit_concurrent = conflicts.admit_transaction
+            self._session.transaction.is_concurrent = True
 
     def begin_with_lock(self) -> None:
         """Begin a transaction, and wait for the write lock. Raises Refused if one is open."""

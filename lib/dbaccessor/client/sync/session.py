@@ -209,6 +209,8 @@ class Session:
 
     def _run_in_transaction(self, transaction: SyncTransaction, call: Call) -> Outcome:
         transaction.check_alive()
+        if transaction.replayable is None and transaction.is_concurrent:
+            transaction.is_concurrent = transaction.admit_concurrent()
         if transaction.replayable is None and self.policy.defers and not transaction.is_concurrent:
             if transaction.is_deferred and not transaction.expects_write and call.statement.kind is not Kind.WRITE:
                 return self._run_without_lock(transaction, call)

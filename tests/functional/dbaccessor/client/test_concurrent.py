@@ -362,7 +362,106 @@ def test_a_transaction_takes_the_lock_when_overlapping_ones_have_kept_the_log_fr
     assert not has_lock(site.begin(ADD))
 
 
+def test_an_id_that_an_earlier_open_transaction_has_taken_is_not_reserved(site):
+    batch = site.connect(local_transactions=False)
+    batch.execute("BEGIN IMMEDIATE")
+    batch.execute(f"{COUNT_TO.format(1200)} INSERT INTO ticket (name) SELECT i FROM n")
+    db = site.begin("INSERT INTO ticket (name) VALUES ('mine')")
+    batch.commit()
+    site.db.execute("DELETE FROM ticket")
+
+    db.commit()
+
+    assert site.rows("SELECT id > 1200 FROM ticket") == [(1,)]
+
+
+def test_ids_stay_reserved_after_their_transaction_has_taken_the_lock(site):
+    first = site.begin("INSERT INTO item (name) VALUES ('first')", "PRAGMA user_version = 2")
+    second = site.begin("INSERT INTO item (name) VALUES ('second')")
+
+    first.commit()
+    second.commit()
+
+    assert site.rows("SELECT name FROM item ORDER BY id") == [("first",), ("second",)]
+
+
+def test_ids_are_reserved_after_a_schema_change_was_rolled_back(site):
+    site.begin(READ)
+    insert = f"{COUNT_TO.format(1000)} INSERT INTO item (name) SELECT i FROM n"
+    site.db.executescript(f"BEGIN IMMEDIATE; CREATE TABLE new (n); {insert}; ROLLBACK")
+
+    for db in [site.begin(f"INSERT INTO item (name) VALUES ({n})") for n in range(2)]:
+        db.commit()
+
+    assert site.rows("SELECT count(*) FROM item") == [(2,)]
+
+
+def test_the_rows_that_a_trigger_changes_are_part_of_the_outcome(site):
+    site.db.executescript("""
+        CREATE VIEW seat AS SELECT * FROM counter;
+        CREATE TRIGGER take INSTEAD OF UPDATE ON seat BEGIN UPDATE counter SET n = new.n WHERE id = old.id; END;
+    """)
+    first, second = (site.begin(f"UPDATE seat SET n = {n} WHERE id = 1 AND n = 0") for n in (1, 2))
+    assert first.total_changes == second.total_changes == 1
+
+    first.commit()
+
+    with conflict():
+        second.commit()
+
+
+def test_an_r_tree_is_updated(site):
+    site.db.execute("CREATE VIRTUAL TABLE area USING rtree (id, low, high)")
+
+    for sql in ("INSERT INTO area VALUES (1, 0, 1), (2, 0, 1)", "DELETE FROM area WHERE id = 1"):
+        db = site.begin(sql)
+        assert not has_lock(db)
+        db.commit()
+
+    assert site.rows("SELECT id FROM area WHERE high > 0") == [(2,)]
+
+
+@pytest.mark.parametrize("container", [list, iter])
+def test_a_bulk_write_takes_the_lock_and_stores_each_row_once(site, container):
+    db = site.begin(READ)
+    names = [(f"{n:02000}",) for n in range(2500)]
+
+    assert db.executemany("INSERT INTO item (name) VALUES (?)", container(names)).rowcount == len(names)
+
+    assert has_lock(db)
+    db.commit()
+    assert site.rows("SELECT name FROM item ORDER BY id") == names
+
+
+@pytest.mark.long
+def test_a_statement_that_changes_too_many_pages_says_to_take_the_lock(site):
+    db = site.begin(READ)
+
+    with pytest.raises(dbapi.OperationalError, match="BEGIN IMMEDIATE"):
+        db.execute(f"{COUNT_TO.format(5000)} INSERT INTO counter (n) SELECT zeroblob(60000) || 'x' FROM n")
+
+
 # Retries
+
+
+def test_retry_conflicts_works_with_a_transaction_that_is_always_open(site):
+    db, locks = site.connect(like_sqlite3=True, autocommit=False), []
+    db.concurrent = True
+    db.rollback()
+
+    @dbaccessor.retry_conflicts
+    def copy():
+        with db:
+            (value,) = db.execute(READ).fetchone()
+            locks.append(has_lock(db))
+            if not has_lock(db):
+                contextvars.Context().run(site.db.execute, ADD)  # This is another caller's write.
+            db.execute("UPDATE counter SET n = ? WHERE id = 2", (value,))
+
+    copy()
+    copy()
+
+    assert locks == 2 * ([False] * MAX_CONFLICTS + [True])
 
 
 @pytest.mark.parametrize("options", [{}, {"like_sqlite3": True, "autocommit": sqlite3.LEGACY_TRANSACTION_CONTROL}])

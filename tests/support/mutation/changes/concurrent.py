@@ -31,7 +31,7 @@ CHANGES = (
     Change(
         "a concurrent transaction reuses the AUTOINCREMENT id of a deleted row",
         _TRANSCRIPT,
-        old="!rowids_is_overtaken(transcript->rowids, key, *rowid)",
+        old="!rowids_is_overtaken(transcript->rowids, root_page, *rowid)",
         instead="true",
         test=f"{_TESTS}::test_an_id_that_another_row_has_had_is_a_conflict",
     ),
