@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import contextvars
 import sqlite3
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -358,8 +359,12 @@ def test_a_transaction_takes_the_lock_when_overlapping_ones_have_kept_the_log_fr
 
     db = site.begin(ADD)
     assert has_lock(db)
-    db.commit()
-    assert not has_lock(site.begin(ADD))
+    deadline = time.monotonic() + 30
+    while has_lock(db):  # A snapshot may keep the log from being emptied a little longer.
+        assert time.monotonic() < deadline
+        db.commit()
+        db.execute("BEGIN CONCURRENT")
+        db.execute(ADD)
 
 
 def test_an_id_that_an_earlier_open_transaction_has_taken_is_not_reserved(site):

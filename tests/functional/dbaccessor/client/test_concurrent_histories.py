@@ -63,6 +63,7 @@ TURNS = """
 
 def outcome_of(db, sql, values):
     """Return what the program sees, and the id of a new row."""
+    earlier_changes = db.total_changes
     try:
         cursor = db.execute(sql, values)
         rows = repr([tuple(row) for row in cursor])
@@ -70,7 +71,7 @@ def outcome_of(db, sql, values):
         if isinstance(error, dbapi.Unavailable) or not hasattr(error, "sqlite_errorcode"):
             raise
         return error.sqlite_errorcode, None
-    return (rows, cursor.rowcount), cursor.lastrowid if ":id" in sql else None
+    return (rows, cursor.rowcount, db.total_changes - earlier_changes), cursor.lastrowid if ":id" in sql else None
 
 
 class Transaction:
