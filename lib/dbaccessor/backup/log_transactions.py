@@ -126,7 +126,7 @@ def _to_transaction(database: str, page_numbers: tuple[int, ...], content: memor
 
 def _decode(kind: int, entry: memoryview) -> _Frames | None:
     """Return None for an entry that changes no database. Raises ValueError if its format is not recognized."""
-    if kind == _BARRIER or (kind == file_format.CHANGE and entry[:1] == file_format.MEMBERS_VERSION):
+    if kind == _BARRIER or (kind == file_format.CHANGE and bytes(entry[:1]) == file_format.MEMBERS_VERSION):
         return None
     if kind == _COMMAND and len(entry) >= WORD.size and entry[0] == _FORMAT:
         if entry[1] in _IGNORED_TYPES:
