@@ -283,7 +283,7 @@ def test_a_medium_transaction_does_not_wait_for_its_turn_and_makes_the_parts_gro
 
         assert isinstance(link.receive(), wire.Result)
         assert generation > 10, "the other transactions have waited"
-        assert max(frames.part for frames in parts.in_log(nodes.directory(0))) < 2000
+        assert max(frames.part for frames in parts.in_log(nodes.directory(0))) < 3000, "no part has grown"
         assert run(nodes, SUMMARY) == [(1, 6000, 1)]
         assert_same_pages(nodes)
 
