@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import errno
 import hashlib
 import os
 import random
@@ -22,6 +23,7 @@ from dbaccessor.dqlite.protocol import wire
 from dbaccessor.dqlite.protocol.wire import RequestType
 from dbaccessor.dqlite.raft import disk_log
 from dbaccessor.dqlite.raft.file_format import Listing
+from injection import faulty_disk
 from injection.failing_malloc import FailingMalloc
 
 PAGE = 4096
@@ -371,6 +373,32 @@ def test_a_lack_of_memory_during_the_parts_leaves_all_or_nothing(tmp_path, seed)
 
         assert run(nodes, SUMMARY) in ([(1, 200, 1)], [(2, 200, 1)])
         assert_same_pages(nodes)
+
+
+@pytest.mark.long
+@pytest.mark.needs("cc")
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_full_disk_on_the_leader_at_any_write_leaves_all_or_nothing(tmp_path, count):
+    library = faulty_disk.compile_library(tmp_path)
+    for skip in range(30):
+        disk = faulty_disk.FaultyDisk(library, root := tmp_path / str(skip))
+        with cluster(root, count, split_bytes=8 * PAGE, environment=disk.environment) as nodes:
+            run(nodes, REWRITE, 1, 1)
+            assert leader(nodes) == 0
+            disk.begin(faulty_disk.Fault("submit *node-0/open-*", error=errno.ENOSPC, skip=skip))
+            with begin_rewrite(nodes, 2, 8) as link:
+                is_committed = isinstance(link.receive(), wire.Result)
+            disk.repair()
+            assert nodes.children[0].poll() is None
+            nodes.kill(0)
+            nodes.start(0)
+
+            assert run(nodes, SUMMARY) in ([[(2, 8, 1)]] if is_committed else [[(1, 1, 1)], [(2, 8, 1)]])
+            run(nodes, REWRITE, 3, 12)
+            assert_same_pages(nodes)
+        if not disk.hits:
+            break
+    assert 1 < skip < 29
 
 
 @pytest.mark.long
