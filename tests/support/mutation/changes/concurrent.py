@@ -15,11 +15,11 @@ CHANGES = (
         test=f"{_HISTORIES}::test_a_transaction_commits_if_and_only_if_it_has_the_same_outcomes_in_serial",
     ),
     Change(
-        "a concurrent transaction commits although a row count has changed",
+        "a concurrent transaction commits although its triggers have changed other rows",
         _TRANSCRIPT,
-        old="code == SQLITE_OK ? changed_rows : 0",
+        old="sqlite3_total_changes64(db) - transcript->earlier_changes",
         instead="0",
-        test=f"{_TESTS}::test_a_changed_outcome_is_a_conflict_that_stores_nothing",
+        test=f"{_TESTS}::test_the_rows_that_a_trigger_changes_are_part_of_the_outcome",
     ),
     Change(
         "a concurrent transaction commits after a schema change",
