@@ -82,7 +82,7 @@ class Member(msgspec.Struct, frozen=True, rename="kebab", kw_only=True):
 
 
 class Stall(msgspec.Struct, frozen=True, rename="kebab"):
-    """Commits are outstanding, and none has completed for `seconds`.
+    """Commits are outstanding, and none has completed in time for `seconds`.
 
     When the stall was detected, `entries` log entries were waiting. `size_bytes` is the size of the largest message
     that carried any of them, or 0 if that is unknown.

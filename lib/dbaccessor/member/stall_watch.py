@@ -1,4 +1,4 @@
-"""Detects that commits have stalled: the leader has uncommitted entries, but its commit index is not advancing.
+"""Detects that commits have stalled: the leader's entries wait for a long time before they are committed.
 
 The leader measures this, and the other members repeat its report. Without a report, they compare their own views.
 
@@ -8,6 +8,7 @@ A stall is only reported, never acted on, because a bad link cannot be told from
 
 from __future__ import annotations
 
+import collections
 import logging
 import math
 import time
@@ -38,7 +39,8 @@ class StallWatch:
         self.local_stall: Stall | None = None
         self._clock = clock
         self._had_leader_at = -math.inf
-        self._commit_index = 0
+        # The leader's last index at each poll, with the time, until that entry has been committed.
+        self._outstanding: collections.deque[tuple[int, float]] = collections.deque()
         self._acknowledged_index = 0
         # A quick election does not reset this, because one leader after another may fail to commit.
         self._waiting_since = math.inf
@@ -75,18 +77,32 @@ class StallWatch:
         else:
             commit_index, last_index = backlog.commit_index, backlog.last_index
         if view.leading:
-            has_advanced = commit_index != self._commit_index
+            restart_at = self._track_entries(commit_index, last_index, now)
         else:  # On a slow link, the commit index can arrive long after the commit, so count the stored entries instead.
-            has_advanced = backlog.acknowledged_index != self._acknowledged_index
+            self._outstanding.clear()
+            restart_at = now if backlog.acknowledged_index != self._acknowledged_index else None
         if last_index <= commit_index or now - self._had_leader_at >= STALL_SECONDS:
             self._waiting_since = math.inf
-        elif has_advanced or self._waiting_since == math.inf:
+        elif restart_at is not None:
+            self._waiting_since = restart_at
+        elif self._waiting_since == math.inf:
             self._waiting_since = now
-        self._commit_index = commit_index
         self._acknowledged_index = backlog.acknowledged_index
         if (seconds := now - self._waiting_since) < STALL_SECONDS:
             return None
         return Stall(int(seconds), last_index - commit_index, backlog.largest_bytes(commit_index))
+
+    def _track_entries(self, commit_index: int, last_index: int, now: float) -> float | None:
+        """If an entry has just been committed in time, return since when the oldest remaining one has waited.
+
+        A late commit does not count, because the parts of a large transaction keep committing even on a useless link.
+        """
+        is_timely = False
+        while self._outstanding and min(self._outstanding[0][0], last_index) <= commit_index:
+            is_timely = now - self._outstanding.popleft()[1] < STALL_SECONDS
+        if last_index > (self._outstanding[-1][0] if self._outstanding else commit_index):
+            self._outstanding.append((last_index, now))
+        return self._outstanding[0][1] if is_timely and self._outstanding else None
 
     def _record(self, stall: Stall | None) -> None:
         if stall is None:

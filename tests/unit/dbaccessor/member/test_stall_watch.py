@@ -37,13 +37,14 @@ class Node:
         return self.watch.stall
 
 
-def test_stall_lasts_from_the_tenth_second_to_the_next_commit_and_is_logged_twice(caplog):
+def test_stall_lasts_from_the_tenth_second_until_the_entries_are_committed_and_is_logged_twice(caplog):
     node = Node()
 
     stalls = [node.poll(at, LEADING, (7, 9)) for at in (0, 9, 10, 11)]
 
     assert stalls == [None, None, Stall(10, 2, 5000), Stall(11, 2, 5000)]
-    assert node.poll(12, LEADING, (8, 9)) is None
+    assert node.poll(12, LEADING, (8, 9))
+    assert node.poll(13, LEADING, (9, 9)) is None
     assert len(caplog.records) == 2
 
 
@@ -54,10 +55,19 @@ def test_idle_time_does_not_count():
     assert node.poll(61, LEADING, (8, 9)) is None
 
 
-def test_constant_backlog_is_not_a_stall_while_commits_complete():
+def test_constant_backlog_is_not_a_stall_while_each_entry_commits_in_time():
     node = Node()
 
-    assert not any(node.poll(at, LEADING, (at // 9, 100)) for at in range(60))
+    assert not any(node.poll(at, LEADING, (at, at + 8)) for at in range(60))
+
+
+def test_commits_that_trickle_are_one_stall_until_an_entry_commits_in_time():
+    node = Node()
+
+    stalls = [bool(node.poll(at, LEADING, (at // 7, at // 7 + 2))) for at in range(60)]
+
+    assert stalls == [False] * 10 + [True] * 50
+    assert node.poll(60, LEADING, (10, 12)) is None
 
 
 @pytest.mark.parametrize("is_storing", [True, False])
