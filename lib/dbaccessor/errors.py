@@ -118,7 +118,7 @@ DROPPED: Final = "this database was dropped"
 # The leader's error for a database with the marker of `dbaccessor.backup.replacement` begins with this text. It has no
 # code of its own, because clients of 0.11.0 must retry it.
 BEING_REPLACED: Final = "the database is being replaced"
-# The leader's error for a transaction that exceeds the limit begins with this text, and goes on with the limit's cause.
+# The leader's error for a transaction that exceeds the limit begins with this text, followed by the limit's cause.
 TOO_LARGE_TEXT: Final = "the transaction was rolled back because it is too large to replicate: "
 # The leader's error for a writer that waits behind a transaction that it is sending in parts begins with this text.
 BEING_REPLICATED: Final = "database is locked while a large transaction is replicated"

@@ -39,7 +39,7 @@ class Transaction(NamedTuple):
 
 
 class MissingPart(ValueError):
-    """The reader has not seen the preceding part of a transaction. It may go on with the next entry."""
+    """The reader has not seen the preceding part of a transaction. It may continue with the next entry."""
 
 
 class _Frames(NamedTuple):

@@ -88,16 +88,16 @@ def assert_same_pages(nodes, databases=("main", "other")):
     """Compare the pages in the memory of every node with each other, and with those that Python reads from its log."""
 
     def digests():
-        found = set()
+        distinct = set()
         for index in nodes.running:
             with WireLink(nodes.ports[index], None) as link, tempfile.TemporaryDirectory() as folder:
-                found.add(tuple(hashlib.sha256(link.dump(name)).digest() for name in databases))
+                distinct.add(tuple(hashlib.sha256(link.dump(name)).digest() for name in databases))
                 try:
                     files = log_content.write_newest(nodes.directory(index), Path(folder))
                 except OSError:  # The node has just renamed a file.
                     return set()
-                found.add(tuple(hashlib.sha256(files[name].read_bytes()).digest() for name in databases))
-        return found
+                distinct.add(tuple(hashlib.sha256(files[name].read_bytes()).digest() for name in databases))
+        return distinct
 
     until(lambda: len(digests()) == 1, "equal pages")
     for name in databases:
