@@ -24,7 +24,7 @@ from message_facts import has_facts
 from system import private_network
 
 RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
-FORMATS = sorted(RELEASED.iterdir())
+FORMATS = sorted(RELEASED.iterdir(), key=lambda folder: int(folder.name.removeprefix("format-")))
 EMBEDDED = [folder for folder in FORMATS if (folder / "embedded-0.tar.gz").exists()]
 VALUES = [(1, "café ☕ 漢字", 0.1, b"\x00\xff"), (2, None, -1e308, None), (2**63 - 1, "", 3.0, b"")]
 JOBS = [(1, 1, "2026-01-02 03:04:05"), (2, None, None)]

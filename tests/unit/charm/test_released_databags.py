@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import msgspec
 import pytest
 import yaml
 
 import topology
+from backup import inventory
 from db_cluster import AppBag, UnitBag
 
 RELEASED = Path(__file__).parents[2] / "golden" / "released-data"
@@ -66,3 +68,15 @@ def test_a_loss_that_0_11_0_recorded_lasts_until_a_unit_reports_a_restore(file: 
     proposal = topology.propose(topology.View(app, units, topology.Goal(frozenset(units))), lambda: "a new cluster")
 
     assert (proposal.app.cluster_uuid, proposal.app.data_lost_on) == (app.cluster_uuid, lost_on)
+
+
+def test_the_backups_that_a_unit_of_0_12_0_has_published_are_readable():
+    unit = yaml.safe_load((RELEASED / "format-10" / "databags.yaml").read_text())["controller/0"]
+    published = unit["relation-info"][0]["local-unit"]["data"]["backups"]
+
+    backups = msgspec.json.decode(published, type=list[inventory.Backup])
+
+    assert [(backup.file, backup.made.isoformat(), backup.size) for backup in backups] == [
+        ("20270109T174925Z-b22f3d55-0.tar", "2027-01-09T17:49:25+00:00", 394240),
+        ("original.tar", "2027-01-09T17:49:04+00:00", 394240),
+    ]

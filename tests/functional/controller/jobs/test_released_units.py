@@ -244,6 +244,17 @@ AFTER_A_TOTAL_LOSS = """
     section = cluster.status(first)["cluster"]
     found = (section["health"], section["data-lost-on"], [problem["code"] for problem in section["problems"]])
 """
+# The sample of 0.12.0 is a paused copy of another cluster. `bob` was removed after its backup was made.
+A_PAUSED_COPY = """
+    found = {"released": values("controller"), "users": [user["name"] for user in ask("/users")["users"]]}
+    found["status"] = show("status")
+    cluster.kill(*numbers)
+    restored = offline.hactl("restore", unzip("backup.tar"), "--into", cluster.state_dir(first), "--put-aside")
+    assert restored.returncode == 0, restored
+    cluster.start(*numbers)
+    cluster.wait(lambda: cluster.serving(*numbers), "all serve")
+    found["users after a restore"] = [user["name"] for user in ask("/users")["users"]]
+"""
 
 
 def run_scenario(steps, folder, source, packages, hosts):
@@ -445,6 +456,15 @@ def test_a_unit_from_0_11_0_still_reports_a_total_loss():
     found = run_scenario(AFTER_A_TOTAL_LOSS, "format-9", "lost", packages=(), hosts=(11,))
 
     assert found == ("degraded", "2027-01-05", ["data-lost"])
+
+
+@pytest.mark.long
+def test_units_from_0_12_0_stay_paused_and_keep_a_removed_user_out():
+    found = run_scenario(A_PAUSED_COPY, "format-10", "disks", packages=(), hosts=(11, 12, 13))
+
+    assert found["released"] == VALUES
+    assert has_facts(found["status"], "resume-copy")
+    assert found["users"] == found["users after a restore"] == ["admin", "ann"]
 
 
 @pytest.mark.long

@@ -4,10 +4,12 @@ import os
 import ssl
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
+from cryptography import x509
 
-from dbaccessor.network.tls import cert_files, client_limits
+from dbaccessor.network.tls import cert_files, client_limits, signing
 from dbaccessor.network.tls.client_limits import ClientLimits
 from dbaccessor.network.tls.tls_contexts import Keyring, Peer
 from samples import releases
@@ -56,6 +58,12 @@ def test_the_previous_release_rejects_a_limited_certificate(authority, tmp_path)
     output = subprocess.check_output([sys.executable, "-c", HANDSHAKES, *folders], env=environment, text=True)
 
     assert output.splitlines() == ["a client", "unhandled critical extension"]
+
+
+def test_a_certificate_from_0_12_0_keeps_its_limits():
+    sample = Path(__file__).parents[4] / "golden" / "released-data" / "format-10" / "limited-client.pem"
+
+    assert signing.limits_of(x509.load_pem_x509_certificate(sample.read_bytes())) == LIMITS
 
 
 def test_a_limited_certificate_is_not_accepted_as_a_server(authority, tmp_path):
