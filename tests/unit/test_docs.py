@@ -16,7 +16,7 @@ from dbaccessor.network.tls import cert_files
 from dbaccessor.state import backup_times, directory_lock, store
 
 ROOT = Path(__file__).parents[2]
-PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), ROOT / "tools/localjuju/README.md"])
+PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *ROOT.glob("tools/*/README.md")])
 
 # `src/charm.py` in backticks is a promise. A bare `charm.py` may be any file of that name.
 _FILE = re.compile(r"`((?:src|lib|tools|scripts|tests|docs)/[\w./-]+|[\w-]+\.(?:py|toml|ini|yaml|txt))`")

@@ -1,4 +1,4 @@
-"""Runs the benchmarks for scripts/bench, prints a table and writes JSON. See docs/reference/benchmark.md."""
+"""Runs the benchmarks for scripts/bench, prints a table and writes JSON. See tools/bench/README.md."""
 
 from __future__ import annotations
 

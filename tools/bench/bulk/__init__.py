@@ -1,1 +1,1 @@
-"""Compares bulk work with PostgreSQL, on the servers of `bench.drivers`. See docs/reference/benchmark.md."""
+"""Compares bulk work with PostgreSQL, on the servers of `bench.drivers`. See tools/bench/README.md."""

@@ -1,1 +1,1 @@
-"""Compares an application's reads and commits over TLS with PostgreSQL. See docs/reference/benchmark.md."""
+"""Compares an application's reads and commits over TLS with PostgreSQL. See tools/bench/README.md."""
