@@ -72,10 +72,11 @@ def test_a_loss_that_0_11_0_recorded_lasts_until_a_unit_reports_a_restore(file: 
 
 def test_the_backups_that_a_unit_of_0_12_0_has_published_are_readable():
     unit = yaml.safe_load((RELEASED / "format-10" / "databags.yaml").read_text())["controller/0"]
-    published = unit["relation-info"][0]["local-unit"]["data"]["backups"]
+    databag = unit["relation-info"][0]["local-unit"]["data"]
 
-    backups = msgspec.json.decode(published, type=list[inventory.Backup])
+    backups = msgspec.json.decode(databag[inventory._LIST_KEY], type=list[inventory.Backup])
 
+    assert inventory._parse_time(databag[inventory._TIME_KEY]).isoformat() == "2027-01-09T17:49:26.927855+00:00"
     assert [(backup.file, backup.made.isoformat(), backup.size) for backup in backups] == [
         ("20270109T174925Z-b22f3d55-0.tar", "2027-01-09T17:49:25+00:00", 394240),
         ("original.tar", "2027-01-09T17:49:04+00:00", 394240),

@@ -7,6 +7,7 @@ Finally, all members were killed while the leader, member 2, had the first two p
 
 import ast
 import contextlib
+import shutil
 import sqlite3
 import subprocess
 from pathlib import Path
@@ -81,36 +82,51 @@ print(found)
 """
 
 
-@pytest.fixture
-def root(tmp_path):
-    for n in range(3):
-        (tmp_path / str(n)).mkdir(mode=0o700)
-        subprocess.run(["tar", "xf", SAMPLE / f"connect-{n}.tar.gz", "-C", tmp_path / str(n)], check=True)
-    return tmp_path
+def unpack(name, directory):
+    directory.mkdir(mode=0o700)
+    subprocess.run(["tar", "xf", SAMPLE / f"{name}.tar.gz", "-C", directory], check=True)
+    return directory
 
 
-@pytest.mark.parametrize("member", ["0", "2"], ids=["follower", "leader"])
-def test_the_history_yields_each_database_as_it_was(root, member):
-    """The members stay stopped, because a running one would delete the expired history."""
+def export(directory, database, time, sql):
+    """Query a stopped member's history. A running member would delete it, because it has expired."""
+    file = directory.with_name("export.sqlite")
+    file.unlink(missing_ok=True)
+    assert entry_point.main(["export", str(directory), str(file), "--database", database, "--at", time]) == 0
+    with contextlib.closing(sqlite3.connect(file)) as db:
+        return db.execute(sql).fetchall()
 
-    def export(database, time, sql):
-        file = root / "export.sqlite"
-        file.unlink(missing_ok=True)
-        assert entry_point.main(["export", str(root / member), str(file), "--database", database, "--at", time]) == 0
-        with contextlib.closing(sqlite3.connect(file)) as db:
-            return db.execute(sql).fetchall()
+
+@pytest.mark.parametrize("is_compressed", [False, True], ids=["plain", "compressed"])
+def test_the_history_yields_each_database_as_it_was(tmp_path, is_compressed):
+    member = unpack("connect-2", tmp_path / "2")
+    if is_compressed:
+        shutil.rmtree(member / "dqlite")
+        subprocess.run(["gzip", *member.glob("data-history/*/2-*")], check=True)
 
     times = (BEFORE_FILLING, BEFORE_DELETING, AFTER_REPLACING)
-    assert [export("large", time, PAGES) for time in times] == [[(0, 0)], [(100, 100)], [(98, 98)]]
-    assert [export("catalogue", time, "SELECT * FROM product") for time in times[1:]] == [[("old",)], [("new",)]]
-    assert export("scratch", BEFORE_DELETING, "SELECT * FROM note") == [("café",)]
+    assert [export(member, "large", time, PAGES) for time in times] == [[(0, 0)], [(100, 100)], [(98, 98)]]
+    assert [export(member, "catalogue", time, "SELECT * FROM product") for time in times[1:]] == [
+        [("old",)],
+        [("new",)],
+    ]
+    assert export(member, "scratch", BEFORE_DELETING, "SELECT * FROM note") == [("café",)]
+
+
+def test_a_history_that_begins_with_a_snapshot_is_readable(tmp_path):
+    """This unit received the table in a restore."""
+    unit = unpack("charm-0", tmp_path / "0")
+
+    assert export(unit, "controller", "2027-01-09T17:49:15+00:00", "SELECT * FROM released") == VALUES
 
 
 @pytest.mark.parametrize("source", ["disks", pytest.param("backup", marks=pytest.mark.long)])
-def test_the_members_continue_with_the_committed_parts_and_without_the_pending_ones(root, source):
-    assert parts.count_pending(root / "2" / "dqlite", "large") == 2
+def test_the_members_continue_with_the_committed_parts_and_without_the_pending_ones(tmp_path, source):
+    for n in range(3):
+        unpack(f"connect-{n}", tmp_path / str(n))
+    assert parts.count_pending(tmp_path / "2" / "dqlite", "large") == 2
 
-    output = private_network.run_isolated(CONTINUE, root, SAMPLE / "connect-backup.tar.gz", source, PAGES)
+    output = private_network.run_isolated(CONTINUE, tmp_path, SAMPLE / "connect-backup.tar.gz", source, PAGES)
 
     found = ast.literal_eval(output.splitlines()[-1])
     assert found["cluster"] == "a08f77c9f444a2b8"

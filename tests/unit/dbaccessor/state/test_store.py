@@ -88,6 +88,7 @@ def test_only_marked_data_in_aside_has_lost_writes(store):
     kept = store.put_aside("rolled back")
 
     assert store.lost_writes() == str(kept)
+    assert (kept / "lost-writes").exists(), "0.12.0 has stored the marker under this name"
 
 
 def test_empty_store_returns_defaults_without_an_error(store):
