@@ -56,8 +56,7 @@ def main(folder: Path) -> None:
         assert cluster.leader(1) == 0
         cluster.wait(lambda: health(cluster, 1) == ("healthy", 1, ""), "healthy before")
 
-        with (small / "filler").open("wb") as file:
-            file.truncate(0)
+        with (small / "filler").open("wb", buffering=0) as file:
             try:
                 while True:
                     file.write(bytes(1 << 16))

@@ -19,7 +19,7 @@ def address(change: str, address: str) -> None:
     subprocess.run(["ip", "address", change, f"{address}/32", "dev", "lo"], check=True)
 
 
-def run_isolated(story: str, *arguments: object) -> str:
+def run_isolated(story: str, *arguments: object, timeout_seconds: float = 120) -> str:
     """Run a program in a namespace with only loopback, and return its output. Fails unless it succeeds."""
     from plugins import capabilities  # Imported late: scenarios import this module too, and do not need pytest.
 
@@ -30,7 +30,7 @@ def run_isolated(story: str, *arguments: object) -> str:
         env={**os.environ, "PYTHONPATH": ":".join(map(str, _PATHS))},
         capture_output=True,
         text=True,
-        timeout=120,
+        timeout=timeout_seconds,
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr

@@ -7,9 +7,9 @@ from system import private_network
 pytestmark = pytest.mark.needs("tc")
 
 
-def play(scenario, root, *numbers):
+def play(scenario, root, *numbers, **options):
     program = "from scenarios import slow_link; slow_link.main()"
-    output = private_network.run_isolated(program, scenario, root, *map(int, numbers))
+    output = private_network.run_isolated(program, scenario, root, *map(int, numbers), **options)
     print(output)
     return output
 
@@ -41,4 +41,4 @@ def test_leader_that_fails_during_a_message_is_replaced(tmp_path, failure):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("mbit", [100, 1000])
 def test_leases_survive_a_transaction_at_the_limit(tmp_path, mbit):
-    play("leases_of_controllers", tmp_path, 480, mbit)
+    play("leases_of_controllers", tmp_path, 480, mbit, timeout_seconds=540)
