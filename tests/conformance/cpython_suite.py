@@ -40,7 +40,7 @@ EXCLUDED = {
     "They test sqlite3.adapt and sqlite3.Row themselves, which know neither our exceptions nor our cursor.": """
         ObjectAdaptationTests.test_defect_* ObjectAdaptationTests.test_missing_* *.test_row_no_description""",
     "They test the C types: calling a connection, or using one whose __init__ has not run.": """
-        *.test_closed_call *.test_connection_signature *.test_disallow_instantiation *.test_uninit_operations""",
+        *.test_closed_call *.test_disallow_instantiation *.test_uninit_operations""",
     "Threads may share our connections but not our cursors, which is level 2.": "*.test_thread_safety",
 }
 
