@@ -45,6 +45,7 @@ class TransactionTwins(contextlib.ExitStack):
         self._like_sqlite3 = like_sqlite3
         self._errors = (reference.Error, stand_in.Error, dbaccessor.dbapi.Error)
         self._made_up = {}
+        self._has_last_write_failed = False
         self._trail = collections.deque(maxlen=_SHOWN_STEPS)
         # If SQLite reuses an INSERT that it compiled under `defer_foreign_keys`, the row of a failed one stays.
         self._theirs = self._open(reference.connect(":memory:", isolation_level=None, cached_statements=0))
@@ -115,6 +116,11 @@ class TransactionTwins(contextlib.ExitStack):
             self.counts["refused Python queries" if is_refused else "Python queries"] += 1
             if is_refused:
                 return
+        if db is self._ours:
+            if self._has_last_write_failed and "changes()" in step.sql and ours.get("error") == "NotSupportedError":
+                return  # This is the documented `counters` difference.
+            if "error" in ours or ours["rowcount"] >= 0:
+                self._has_last_write_failed = "error" in ours
         theirs = self._run(self._theirs, step)
         self._note_made_up(ours.pop("made up", ()))
         theirs.pop("made up", None)
