@@ -184,6 +184,7 @@ class ReplicaConnection:
             self._guard.allows_all = False
 
     def _read_incarnation(self) -> str:
-        has_fence = any(internal_tables.is_own(sql) for (sql,) in self._sqlite.query(_FIND_FENCE))
-        rows = self._sqlite.query(f"SELECT incarnation FROM {FENCE}") if has_fence else []
+        # Python would swallow a KeyboardInterrupt that arrives while it closes an unfinished generator.
+        fences = [sql for (sql,) in self._sqlite.query(_FIND_FENCE) if internal_tables.is_own(sql)]
+        rows = self._sqlite.query(f"SELECT incarnation FROM {FENCE}") if fences else []
         return str(rows[0][0]) if rows else ""
