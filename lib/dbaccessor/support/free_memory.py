@@ -5,13 +5,27 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
-from typing import Final
+from typing import Final, NamedTuple
 
-_UNIFIED_HIERARCHY: Final = "0::/"
+
+class _Hierarchy(NamedTuple):
+    """The names that one version of cgroups uses. `prefix` marks the statistics that include all descendants."""
+
+    mount: str
+    limit: str
+    usage: str
+    prefix: str
+
+
+# The keys are the controller fields of /proc/self/cgroup, for versions 2 and 1.
+_HIERARCHIES: Final = {
+    "": _Hierarchy("sys/fs/cgroup", "memory.max", "memory.current", ""),
+    "memory": _Hierarchy("sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),
+}
 
 
 def measure(root: Path = Path("/")) -> int | None:
-    """Return the bytes that the machine and each enclosing cgroup (version 2) can spare, or None if unknown."""
+    """Return the bytes that the machine and each enclosing cgroup can spare, or None if unknown."""
     amounts: list[int] = []
     with contextlib.suppress(OSError, KeyError, ValueError):
         amounts.append(_read_numbers(root / "proc/meminfo")["MemAvailable:"] * 1024 + _measure_zfs_cache(root))
@@ -32,16 +46,17 @@ def _measure_zfs_cache(root: Path) -> int:
 
 def _measure_cgroups(root: Path) -> Iterator[int]:
     for line in (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines():
-        if not line.startswith(_UNIFIED_HIERARCHY):
+        _, controllers, own_path = line.split(":", 2)
+        if (hierarchy := _HIERARCHIES.get(controllers)) is None:
             continue
-        own = PurePosixPath(line.removeprefix(_UNIFIED_HIERARCHY))
-        for directory in (root / "sys/fs/cgroup" / path for path in (own, *own.parents)):
-            # A cgroup without a limit has no such file, or the word "max" in it.
+        own = PurePosixPath(own_path.removeprefix("/"))
+        for directory in (root / hierarchy.mount / path for path in (own, *own.parents)):
+            # A cgroup without a limit has no such file, or the word "max" or a huge number in it.
             with contextlib.suppress(OSError, ValueError, KeyError):
-                limit_bytes = int((directory / "memory.max").read_text())
+                limit_bytes = int((directory / hierarchy.limit).read_text())
                 statistics = _read_numbers(directory / "memory.stat")
-                reclaimable_bytes = statistics["active_file"] + statistics["inactive_file"]
-                yield max(0, limit_bytes - int((directory / "memory.current").read_text()) + reclaimable_bytes)
+                cached_bytes = sum(statistics[hierarchy.prefix + name] for name in ("active_file", "inactive_file"))
+                yield max(0, limit_bytes - int((directory / hierarchy.usage).read_text()) + cached_bytes)
 
 
 def _read_numbers(path: Path) -> dict[str, int]:

@@ -41,7 +41,7 @@ def cgroup(parent: Path, limit_mib: int) -> Iterator[Path]:
     folder = Path(tempfile.mkdtemp(prefix="ha-controller-", dir=parent))
     try:
         is_v2 = (folder / "memory.max").exists()
-        (folder / ("memory.max" if is_v2 else "memory.limit_in_bytes")).write_text(str(limit_mib << 20))
+        set_limit(folder, limit_mib)
         if (swap := folder / ("memory.swap.max" if is_v2 else "memory.swappiness")).exists():
             swap.write_text("0")
         yield folder
@@ -50,6 +50,11 @@ def cgroup(parent: Path, limit_mib: int) -> Iterator[Path]:
         while (folder / "cgroup.procs").read_text() and time.monotonic() < deadline:
             time.sleep(0.1)
         folder.rmdir()
+
+
+def set_limit(folder: Path, limit_mib: int) -> None:
+    file = next(file for file in (folder / "memory.max", folder / "memory.limit_in_bytes") if file.exists())
+    file.write_text(str(limit_mib << 20))
 
 
 def enter(folder: Path, pid: int) -> None:

@@ -6,6 +6,7 @@ import collections
 import contextlib
 import functools
 import itertools
+import os
 import re
 import resource
 import ssl
@@ -26,7 +27,9 @@ from dbaccessor.network.tls import cert_files, grants, signing
 from dbaccessor.network.tls.tls_contexts import Keyring
 from demo import history
 from fault_run.writer import Writer
+from plugins import capabilities
 from samples.certificate_authority import NOW, put
+from system import memory_limit
 from system.sanitizer import Sanitizer
 from unchecked import heavy_stories, link, steps
 from unchecked.client import Client
@@ -53,7 +56,7 @@ class Run:
     """A context manager for the members and the writer. A failed check prints diagnostics.
 
     If a `sanitizer` is given, the members run under it. Otherwise they are killed if they exceed the recommended
-    memory.
+    memory. Each is then also in a cgroup of that size, because the transaction limit depends on the free memory.
     """
 
     def __init__(self, root: Path, sanitizer: Sanitizer | None = None) -> None:
@@ -64,12 +67,19 @@ class Run:
         self._sanitizer = sanitizer
         self._addresses = [self.cluster.address(n) for n in MEMBERS]
         self._sizes = dict.fromkeys(DATABASES, 0)
+        self._cgroups: dict[int, Path] = {}
         self._problem: str | None = None
         self._stack = contextlib.ExitStack()
         self._beside = contextlib.ExitStack()  # The threads, which must stop before the members do.
 
     def __enter__(self) -> Run:
         with contextlib.ExitStack() as stack:
+            if self._sanitizer is None:
+                parent = memory_limit.parent_cgroup()
+                if parent is None or not os.access(parent, os.W_OK):
+                    capabilities.report_missing("cgroups", "no writable cgroup has the memory controller")
+                for n in MEMBERS:
+                    self._cgroups[n] = stack.enter_context(memory_limit.cgroup(parent, advised_bytes(0) // _MIB))
             stack.enter_context(self.cluster)
             stack.enter_context(self._beside)
             self.cluster.form(len(MEMBERS))
@@ -162,6 +172,8 @@ class Run:
         limits = {resource.RLIMIT_FSIZE: _MAX_FILE_BYTES, resource.RLIMIT_CORE: 0}
         for n, (kind, limit) in itertools.product(MEMBERS, limits.items()):
             resource.prlimit(self.cluster.pid(n), kind, (limit, limit))
+        for n, cgroup in self._cgroups.items():
+            memory_limit.enter(cgroup, self.cluster.pid(n))
 
     def _enforce_memory(self) -> None:
         limit = advised_bytes(self.data_bytes) if self._sanitizer is None else _MAX_MEMORY_BYTES
@@ -177,6 +189,8 @@ class Run:
             with contextlib.suppress(OSError):
                 for (pages,) in steps.rows(self._ask(database, steps.query("PRAGMA page_count"))):
                     self._sizes[database] = max(size, 4096 * pages)
+        for cgroup in self._cgroups.values():
+            memory_limit.set_limit(cgroup, advised_bytes(self.data_bytes) // _MIB)
 
     def _ask(self, database: str, request: steps.Send) -> bytes:
         with contextlib.closing(Link(self._addresses, self._member_context)) as leader:

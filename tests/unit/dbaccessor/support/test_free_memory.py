@@ -16,6 +16,12 @@ def cgroup(path, limit, used_mib, cached_mib=0):
     return {f"{directory}/{name}": text for name, text in files.items()}
 
 
+def old_cgroup(path, limit, used_mib, cached_mib=0):
+    statistics = f"active_file 0\ninactive_file 0\ntotal_active_file 0\ntotal_inactive_file {cached_mib * MIB}\n"
+    files = {"limit_in_bytes": f"{limit}\n", "usage_in_bytes": f"{used_mib * MIB}\n", "stat": statistics}
+    return {f"sys/fs/cgroup/memory/{path}/memory.{name}": text for name, text in files.items()}
+
+
 @pytest.mark.parametrize(
     ("files", "mib"),
     [
@@ -26,8 +32,13 @@ def cgroup(path, limit, used_mib, cached_mib=0):
         (MACHINE | {"proc/self/cgroup": "0::/a/b\n"} | cgroup("a/b", "max", 100) | cgroup("a", 1000 * MIB, 700), 300),
         (MACHINE | {"proc/self/cgroup": "1:pids:/x\n0::/\n"} | cgroup("", 1000 * MIB, 990, cached_mib=600), 610),
         (MACHINE | {"proc/self/cgroup": "0::/a\n"} | cgroup("a", 1000 * MIB, 1001), 0),
+        (MACHINE | {"proc/self/cgroup": "4:memory:/a\n0::/\n"} | old_cgroup("a", 2**63 - 4096, 100), 4096),
+        (MACHINE | {"proc/self/cgroup": "4:memory:/docker/1\n"} | old_cgroup("", 1000 * MIB, 990, cached_mib=600), 610),
     ],
-    ids=["no /proc", "no cgroup", "ZFS", "no limit", "a parent's limit", "a container's page cache", "over the limit"],
+    ids=[
+        *("no /proc", "no cgroup", "ZFS", "no limit", "a parent's limit", "a container's page cache", "over the limit"),
+        *("version 1 without a limit", "a container under version 1"),
+    ],
 )
 def test_the_least_amount_counts(tmp_path, files, mib):
     for name, text in files.items():
