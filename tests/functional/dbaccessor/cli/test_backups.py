@@ -221,11 +221,12 @@ def test_stdout_has_only_the_backup_and_a_closed_pipe_fails_it(directory, tmp_pa
 
 @pytest.mark.long
 def test_documented_commands_for_files_directories_and_pipes_work(shell, tmp_path):
+    shell("dbaccessor sql /var/lib/shop --write 'CREATE TABLE purchase (n)'")
     assert "shop.tar is intact" in shell(block("Make a backup"))
     assert f"{tmp_path}/backup-" in shell(block("Keep recent backups in a directory"))
     assert "stdin is intact" in shell(block("Use a pipe"))
     assert "main.sqlite is a plain SQLite file" in shell(block("Export or import a SQLite file"))
-    assert "schema_patch" in shell(block("Try a backup, or make a staging copy"))
+    assert "purchase" in shell(block("Try a backup, or make a staging copy"))
     assert "stdin is not a backup, or is truncated" in shell("head -c 9000 shop.tar | dbaccessor restore cut -", 1)
     assert "save it as a file" in shell("true | dbaccessor import cut - --member 127.0.0.1", 1)
     assert not (tmp_path / "cut").exists()
