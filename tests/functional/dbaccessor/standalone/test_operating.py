@@ -18,6 +18,8 @@ pytestmark = pytest.mark.long
 
 PAGE = typed_commands.ROOT / "docs" / "how-to" / "operate-members.md"
 COMMANDS = re.findall(r"`(python -m [^`]+|dbaccessor [\w-]+ DIRECTORY[^`]*)`", PAGE.read_text())
+# The test also writes, so it omits the options that limit the client's certificate.
+COMMANDS += re.findall(r"^ *(python -m .+?) --database ", PAGE.read_text(), re.MULTILINE)
 
 
 class Operator:
