@@ -460,11 +460,11 @@ def test_a_unit_from_0_11_0_still_reports_a_total_loss():
 
 @pytest.mark.long
 def test_units_from_0_12_0_stay_paused_and_keep_a_removed_user_out():
-    found = run_scenario(A_PAUSED_COPY, "format-10", "disks", packages=(), hosts=(11, 12, 13))
+    results = run_scenario(A_PAUSED_COPY, "format-10", "disks", packages=(), hosts=(11, 12, 13))
 
-    assert found["released"] == VALUES
-    assert has_facts(found["status"], "resume-copy")
-    assert found["users"] == found["users after a restore"] == ["admin", "ann"]
+    assert results["released"] == VALUES
+    assert has_facts(results["status"], "resume-copy")
+    assert results["users"] == results["users after a restore"] == ["admin", "ann"]
 
 
 @pytest.mark.long

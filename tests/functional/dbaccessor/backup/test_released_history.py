@@ -64,7 +64,7 @@ with Members(root) as members:
         assert entry_point.main(["restore", str(root / "1"), backup, "--put-aside"]) == 0
     members.form(**options)
     status = members.wait_for_status(2, lambda status: status["cluster"] and status["cluster"]["health"] == "healthy")
-    found = {
+    results = {
         "cluster": status["cluster"]["id"],
         "released": rows("main", "SELECT * FROM released"),
         "jobs": rows("main", "SELECT * FROM job"),
@@ -74,11 +74,11 @@ with Members(root) as members:
         "scratch": refusal(dbaccessor.connect, **members.arguments(2) | options, database="scratch", start_seconds=2),
     }
     if source == "disks":
-        found["replacing"] = refusal(rows, "orders", "SELECT * FROM item", wait_seconds=2)
+        results["replacing"] = refusal(rows, "orders", "SELECT * FROM item", wait_seconds=2)
         (old_copy,) = (root / "0" / "replaced").glob("orders-*")
         assert entry_point.main(["import", "--database", "orders", "--replace", str(member), str(old_copy)]) == 0
-    found["orders"] = rows("orders", "SELECT * FROM item")
-print(found)
+    results["orders"] = rows("orders", "SELECT * FROM item")
+print(results)
 """
 
 
@@ -128,14 +128,14 @@ def test_the_members_continue_with_the_committed_parts_and_without_the_pending_o
 
     output = private_network.run_isolated(CONTINUE, tmp_path, SAMPLE / "connect-backup.tar.gz", source, PAGES)
 
-    found = ast.literal_eval(output.splitlines()[-1])
-    assert found["cluster"] == "a08f77c9f444a2b8"
-    assert found["released"] == VALUES
-    assert found["jobs"] == [(1, 1, "2026-01-02 03:04:05"), (2, None, None)]
+    results = ast.literal_eval(output.splitlines()[-1])
+    assert results["cluster"] == "a08f77c9f444a2b8"
+    assert results["released"] == VALUES
+    assert results["jobs"] == [(1, 1, "2026-01-02 03:04:05"), (2, None, None)]
     earlier_changes = ["insert 1", "insert 2", "delete 1", "insert 3"] if source == "disks" else []
-    assert found["changes"] == [*earlier_changes, "delete 2", "insert 4"]
-    assert found["pages"] == [(98, 98)]
-    assert found["catalogue"] == [("new",)]
-    assert has_facts(found["scratch"], "scratch", "dropped")
-    assert source == "backup" or has_facts(found["replacing"], "being replaced")
-    assert found["orders"] == [(1, "old")]
+    assert results["changes"] == [*earlier_changes, "delete 2", "insert 4"]
+    assert results["pages"] == [(98, 98)]
+    assert results["catalogue"] == [("new",)]
+    assert has_facts(results["scratch"], "scratch", "dropped")
+    assert source == "backup" or has_facts(results["replacing"], "being replaced")
+    assert results["orders"] == [(1, "old")]
