@@ -404,15 +404,24 @@ def interrupt(three, monkeypatch):
     def play(story_class, choose, kinds=(Anything, Exit)):
         with ThreadPoolExecutor(4) as threads:
             story = story_class(three, threads)
-            for _ in range(4):  # The first runs open connections, and fill caches.
-                story.play(rehearsal := Interrupter())
-            chosen = choose(rehearsal.passed)
+            for _ in range(3):  # The first runs open connections, and fill caches.
+                story.play(Interrupter())
+            chosen = choose(usual_points(story))
             reached = [point for point, kind in zip(chosen, itertools.cycle(kinds)) if reach(story, point, kind)]
         # The others lie on a path that depends on the clock, such as the renewal of an anchor.
         print(f"{story_class.__name__}: reached {len(reached)} of {len(chosen)} points")
         assert len(reached) > len(chosen) / 3
 
     return play
+
+
+def usual_points(story):
+    """Return the points that three runs have in common, because a single run may take a path that few others do."""
+    first, *others = runs = [Interrupter() for _ in range(3)]
+    for run in runs:
+        story.play(run)
+    common = set.intersection(*(set(run.passed) for run in others))
+    return [point for point in first.passed if point in common]
 
 
 def reach(story, point, kind):
