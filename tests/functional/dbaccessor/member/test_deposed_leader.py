@@ -68,7 +68,7 @@ async def open_at_leader(cluster: Cluster) -> Connection:
             return connection
 
 
-async def lose_leadership_with(cluster: Cluster, statement: str) -> tuple[int, list[int]]:
+async def lose_leadership_with(cluster: Cluster, statement: str, error) -> tuple[int, list[int]]:
     """Run the statement on an isolated leader, and let the others elect a new one.
 
     Return the number of the former leader, and those of the others.
@@ -78,7 +78,7 @@ async def lose_leadership_with(cluster: Cluster, statement: str) -> tuple[int, l
         others = [n for n in range(3) if n != leader]
         await connection.query("PRAGMA secure_delete = ON")  # So that a DELETE writes every page that it frees.
         cluster.kill(*others)
-        with pytest.raises(errors.Indefinite):
+        with pytest.raises(error):
             await connection.execute(statement, deadline_seconds=20)
     cluster.freeze(leader)
     cluster.start(*others)
@@ -86,13 +86,21 @@ async def lose_leadership_with(cluster: Cluster, statement: str) -> tuple[int, l
     return leader, others
 
 
-@pytest.mark.parametrize(("thousands", "deleted"), [(3, 1200), pytest.param(4, 3900, marks=pytest.mark.long)])
-def test_deposed_leader_has_no_uncommitted_rows_after_reelection(cluster: Cluster, thousands: int, deleted: int):
+@pytest.mark.parametrize(
+    ("thousands", "deleted", "error"),
+    [
+        (3, 1200, errors.Indefinite),
+        # This one is replicated in parts. The last part is never sent, so the failure is definite.
+        pytest.param(4, 3900, errors.NotLeader, marks=pytest.mark.long),
+    ],
+    ids=["one entry", "parts"],
+)
+def test_deposed_leader_has_no_uncommitted_rows_after_reelection(cluster: Cluster, thousands, deleted, error):
     """Without the repair, three thousand rows would make the database malformed, and four would only make it wrong."""
     cluster.form(3)
     asyncio.run(retry.run_idempotent(lambda: fill(cluster, thousands), time.monotonic() + 60))
     cluster.wait(lambda: len({last_index(cluster, n) for n in range(3)}) == 1, "all have it")
-    leader, others = asyncio.run(lose_leadership_with(cluster, f"DELETE FROM big WHERE id <= {deleted}"))
+    leader, others = asyncio.run(lose_leadership_with(cluster, f"DELETE FROM big WHERE id <= {deleted}", error))
     cluster.signal(leader, signal.SIGCONT)
     cluster.wait(lambda: cluster.leader(leader) in others and cluster.serving(leader), "it follows")
 
