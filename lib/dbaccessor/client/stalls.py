@@ -21,7 +21,7 @@ def annotate(error: BaseException, source: Source) -> None:
         return
     if error.is_annotated or getattr(error.__cause__, "is_annotated", False):  # A message usually quotes its cause.
         error.is_annotated = True
-    elif (seconds := source.stalled_seconds) or error.code == errors.BUSY:
+    elif (seconds := source.stalled_seconds) or (error.code == errors.BUSY and FIND_HOLDER not in str(error)):
         hint = f"; the cluster's commits have stalled for {seconds} s: see its status" if seconds else FIND_HOLDER
         error.args = (f"{error}{hint}",)
         error.is_annotated = True

@@ -45,6 +45,7 @@ def test_stall_is_not_repeated_in_an_error_that_quotes_another():
     ("message", "code", "hints"),
     [
         ("in other words", errors.BUSY, 1),
+        (f"the wait timed out{stalls.FIND_HOLDER}", errors.BUSY, 1),
         ("database is locked", errors.BUSY_SNAPSHOT, 0),
         ("the write lock was not granted: not leader", errors.NOT_LEADER, 0),
     ],
