@@ -142,6 +142,8 @@ def main(folder: Path) -> None:
         cluster.authority = TestAuthority(NOW - datetime.timedelta(days=350))
         cluster.authority.now = NOW
         cluster.metrics_port = 17667
+        # A transaction in parts would keep committing on the slow link.
+        cluster.constants["dbaccessor.dqlite.workarounds.size_limits.SPLIT_BYTES"] = 64 << 20
         cluster.form(4)
         cluster.wait(lambda: all(cluster.metrics(n) for n in range(4)), "all serve their metrics")
         address = f"127.80.{os.getpid() % 250}.9"
