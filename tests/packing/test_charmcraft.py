@@ -76,7 +76,8 @@ def test_packed_charm_runs_a_hook_and_a_member_on_its_own_libdqlite(packed, tmp_
 
 def pack_with(lines, target):
     """Type lines that leave a charm file in the current folder, and move that file to `target`."""
-    script = [f"PATH=$PATH:{Path(sys.executable).parent}", *lines, f"mv *.charm {target}"]
+    # The distribution's pip may belong to a Python that is too old.
+    script = [f'pip() {{ {sys.executable} -m pip "$@"; }}', *lines, f"mv *.charm {target}"]
     subprocess.run([ROOT / "scripts" / "charmcraft", "--", "bash", "-ec", "\n".join(script)], check=True)
     # As in an assembled charm, link to our Python, which may not be a unit's `python3`.
     link = zipfile.ZipInfo("venv/bin/python")
