@@ -114,7 +114,8 @@ def test_broken_voter_connection_is_replaced_immediately():
     hold(play, 2)
 
 
-def test_unreachable_voter_is_not_dialled_by_every_read():
+def test_unreachable_voter_is_not_dialled_by_every_read(monkeypatch):
+    monkeypatch.setattr(voter_poll, "_DIAL_PAUSE_SECONDS", 60)  # On a busy machine, ten reads outlast the real pause.
     dialled = 0
 
     async def play(node: FakeNode, rest: list[FakeNode], database: Database) -> None:
