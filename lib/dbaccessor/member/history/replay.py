@@ -60,7 +60,7 @@ class Replay:
             raise NotCovered(f"this member's history in {moment.directory} is damaged: {error}") from error
         if (path := existing.get(self._database)) is None:
             names = ", ".join(name for name in existing if name not in (CONTROLLER, self._database)) or "none"
-            raise errors.NoDatabase(f"there was no database {self._database} at that time; the others were: {names}")
+            raise errors.NoDatabase(f"there was no database {self._database} at that time; other databases: {names}")
         if replacement.is_file_marked(path):
             raise errors.NoDatabase(f"{self._database} was being replaced at that time: choose an earlier or later one")
         return path
