@@ -103,11 +103,12 @@ def burn(seconds):
 
 
 def test_process_that_renews_its_cpu_limit_just_in_time_has_no_exit_pending():
+    """The margin is wide because the timer counts whole scheduler ticks, and can run fast on a busy machine."""
     done = run(f"""{LIMITS_CPU_TIME}
-exits.limit_cpu_time(0.4)
+exits.limit_cpu_time(1)
 burn(0.3)
 exits.limit_cpu_time(60)
-burn(0.4)
+burn(1)
 assert signal.alarm(0) == 0
 """)
 
