@@ -417,11 +417,11 @@ def interrupt(three, monkeypatch):
 
 def usual_points(story):
     """Return the points that three runs have in common, because a single run may take a path that few others do."""
-    first, *others = runs = [Interrupter() for _ in range(3)]
+    runs = [Interrupter() for _ in range(3)]
     for run in runs:
         story.play(run)
-    common = set.intersection(*(set(run.passed) for run in others))
-    return [point for point in first.passed if point in common]
+    common = set.intersection(*(set(run.passed) for run in runs))
+    return [point for point in runs[0].passed if point in common]
 
 
 def reach(story, point, kind):

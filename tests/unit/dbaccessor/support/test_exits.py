@@ -102,7 +102,7 @@ def burn(seconds):
 """
 
 
-def test_process_that_renews_its_cpu_limit_just_in_time_has_no_exit_pending():
+def test_process_that_renews_its_cpu_limit_in_time_has_no_exit_pending():
     """The margin is wide because the timer counts whole scheduler ticks, and can run fast on a busy machine."""
     done = run(f"""{LIMITS_CPU_TIME}
 exits.limit_cpu_time(1)
