@@ -8,6 +8,7 @@ import contextlib
 import pytest
 
 from dbaccessor import errors
+from dbaccessor.client import retry
 from dbaccessor.client.aio import pool
 from dbaccessor.client.aio.database import Database, Transaction
 from dbaccessor.dqlite.protocol.connection import Connection
@@ -302,17 +303,22 @@ def test_pool_closes_idle_connections_and_keeps_those_in_use(monkeypatch: pytest
 
 
 @pytest.mark.parametrize(
-    ("answer", "hints"), [(SILENCE, 1), (failure(errors.BUSY), 1), (failure(errors.NOT_LEADER), 0)]
+    ("answer", "seconds", "hints"),
+    [(SILENCE, 0.5, 1), (failure(errors.BUSY), 10, 1), (failure(errors.NOT_LEADER), 10, 0)],
+    ids=["no answer", "busy", "not leader"],
 )
-def test_failed_lock_request_points_to_the_holder_unless_the_leader_was_lost(answer: object, hints: int):
+def test_failed_lock_request_points_to_the_holder_unless_the_leader_was_lost(
+    monkeypatch: pytest.MonkeyPatch, answer: object, seconds: float, hints: int
+):
+    monkeypatch.setattr(retry, "FIRST_PAUSE_SECONDS", 60)  # The deadline could end a retry at any of its steps.
+
     async def play(node: FakeNode, database: Database) -> None:
         await database.run(insert)
-        node.script = answering(BEGIN=[answer] * 1000)
-        with pytest.raises(errors.NotReady) as raised:
-            await database.run(insert, deadline_seconds=0.5)
+        node.script = answering(BEGIN=[answer])
+        with pytest.raises(errors.NotReady, match="the write lock was not granted") as raised:
+            await database.run(insert, deadline_seconds=seconds)
 
-        has_timed_out = "timed out" in str(raised.value)  # The deadline can pass during the last of the retries.
-        assert str(raised.value).count("holding the write lock") == (1 if has_timed_out else hints)
+        assert str(raised.value).count("holding the write lock") == hints
 
     hold_database(play)
 
