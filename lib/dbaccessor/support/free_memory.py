@@ -29,7 +29,7 @@ def measure(root: Path = Path("/")) -> int | None:
     amounts: list[int] = []
     with contextlib.suppress(OSError, KeyError, ValueError):
         amounts.append(_read_numbers(root / "proc/meminfo")["MemAvailable:"] * 1024 + _measure_zfs_cache(root))
-    with contextlib.suppress(OSError):
+    with contextlib.suppress(OSError, ValueError):
         amounts += _measure_cgroups(root)
     return min(amounts, default=None)
 
