@@ -76,5 +76,6 @@ def test_clients_and_agents_stay_connected_while_external_ca_changes(three_units
         assert agent.conf.read_text() == trusted
     # Other tests go on with these units.
     assert charm_run.hactl(client, UNIT, "controller-config", f"{api_load.KEY}=").returncode == 0
+    assert charm_run.hactl(client, UNIT, "remove-machine", "0").returncode == 0
     client.call("remove-application", app="company")
     client.wait_settled(60)
