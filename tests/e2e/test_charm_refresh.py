@@ -228,8 +228,9 @@ def test_every_unit_still_restarts_after_a_refresh_to_a_charm_that_cannot_run(cl
     broken = version(tmp_path / "broken", "import missing_package\n")
     if fault == "another base":
         (broken / "venv").unlink()
-        subprocess.run([sys.executable, "-m", "venv", "--without-pip", tmp_path / "empty"], check=True)
-        (broken / "venv").symlink_to(tmp_path / "empty")
+        (broken / "venv").symlink_to("/tmp/empty")
+        for unit in UNITS:  # Each has its own /tmp.
+            assert client.exec(unit, [sys.executable, "-m", "venv", "--without-pip", "/tmp/empty"]).returncode == 0
         (broken / "dispatch").write_text((broken / "dispatch").read_text() + "\n")  # Don't preload our packages.
 
     client.call("refresh", app=APP, path=str(packed(broken)))
