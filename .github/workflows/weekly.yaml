@@ -74,7 +74,7 @@ jobs:
           ln -s /opt/python3.14t/bin/python3.14t /usr/local/bin/
       - name: Install LXD
         if: matrix.environment == 'lxd'
-        run: apt-get install -y --no-install-recommends curl lxd lxd-client squashfs-tools
+        run: apt-get install -y --no-install-recommends curl dnsmasq-base lxd lxd-client squashfs-tools
       - run: scripts/test -e "$ENVIRONMENT"
       - name: Run the part of `machines` that needs an LXD without the snap
         if: matrix.environment == 'lxd'
