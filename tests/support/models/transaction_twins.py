@@ -8,6 +8,7 @@ import asyncio
 import collections
 import contextlib
 import random
+import re
 
 import dbaccessor
 from dbaccessor import sqlite3 as stand_in
@@ -21,6 +22,7 @@ _OBJECTS = """
 """
 _BEGINNINGS = ("BEGIN", "BEGIN IMMEDIATE", "SAVEPOINT outermost", "a write")
 _SHOWN_STEPS = 40
+_WRITE = re.compile(r"\b(INSERT|UPDATE|DELETE|REPLACE)\b")
 
 
 async def _start_watches(arguments):
@@ -119,7 +121,7 @@ class TransactionTwins(contextlib.ExitStack):
         if db is self._ours:
             if self._has_last_write_failed and "changes()" in step.sql and ours.get("error") == "NotSupportedError":
                 return  # This is the documented `counters` difference.
-            if "error" in ours or ours["rowcount"] >= 0:
+            if _WRITE.search(step.sql) and ("error" in ours or ours["rowcount"] >= 0):
                 self._has_last_write_failed = "error" in ours
         theirs = self._run(self._theirs, step)
         self._note_made_up(ours.pop("made up", ()))
