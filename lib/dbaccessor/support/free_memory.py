@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
@@ -29,7 +30,7 @@ def measure(root: Path = Path("/")) -> int | None:
     amounts: list[int] = []
     with contextlib.suppress(OSError, KeyError, ValueError):
         amounts.append(_read_numbers(root / "proc/meminfo")["MemAvailable:"] * 1024 + _measure_zfs_cache(root))
-    with contextlib.suppress(OSError, ValueError):
+    with contextlib.suppress(OSError):
         amounts += _measure_cgroups(root)
     return min(amounts, default=None)
 
@@ -45,8 +46,8 @@ def _measure_zfs_cache(root: Path) -> int:
 
 
 def _measure_cgroups(root: Path) -> Iterator[int]:
-    for line in (root / "proc/self/cgroup").read_text(errors="surrogateescape").splitlines():
-        _, controllers, own_path = line.split(":", 2)
+    memberships = (root / "proc/self/cgroup").read_text(errors="surrogateescape")
+    for controllers, own_path in re.findall(r"^\d+:(.*?):(.*)$", memberships, re.MULTILINE):
         if (hierarchy := _HIERARCHIES.get(controllers)) is None:
             continue
         own = PurePosixPath(own_path.removeprefix("/"))

@@ -34,7 +34,7 @@ def old_cgroup(path, limit, used_mib, cached_mib=0):
         (MACHINE | {"proc/self/cgroup": "0::/a\n"} | cgroup("a", 1000 * MIB, 1001), 0),
         (MACHINE | {"proc/self/cgroup": "4:memory:/a\n0::/\n"} | old_cgroup("a", 2**63 - 4096, 100), 4096),
         (MACHINE | {"proc/self/cgroup": "4:memory:/docker/1\n"} | old_cgroup("", 1000 * MIB, 990, cached_mib=600), 610),
-        (MACHINE | {"proc/self/cgroup": "0::/a\n\n"} | cgroup("a", 1000 * MIB, 700), 300),
+        (MACHINE | {"proc/self/cgroup": "\n0::/a\n"} | cgroup("a", 1000 * MIB, 700), 300),
     ],
     ids=[
         *("no /proc", "no cgroup", "ZFS", "no limit", "a parent's limit", "a container's page cache", "over the limit"),
