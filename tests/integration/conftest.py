@@ -126,12 +126,13 @@ def other_model() -> Iterator[jubilant.Juju]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Function) -> Iterator[None]:
-    """Add the model's `juju status` to the report of a failed test."""
+    """Add the model's status and its logged warnings to the report of a failed test."""
     report = yield
     if report.failed and (model := _find_model(item)):
-        command = ["juju", "status", "--model", model]
-        process = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-        report.sections.append((" ".join(command), process.stdout + process.stderr))
+        for words in (["status"], ["debug-log", "--replay", "--no-tail", "--level", "WARNING"]):
+            command = ["juju", *words, "--model", model]
+            process = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+            report.sections.append((" ".join(command), process.stdout + process.stderr))
     return report
 
 
