@@ -34,7 +34,7 @@ TREES = ("lib", "src", "tools", ".")
 AT_ONCE = 2
 WIDTH = 80
 TEST_SECONDS = 60
-RUN_SECONDS = 600
+RUN_SECONDS = 1800
 
 # The change itself is wrong then, and shows nothing about the test.
 _BROKEN = re.compile(r"(Name|Attribute|Type|Import|ModuleNotFound|Syntax|Indentation)Error\b")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import builtins
 import re
 import shutil
@@ -42,6 +43,36 @@ def test_a_known_bad_change_uses_only_names_of_its_module():
         assert (
             set(global_names(table)) - defined - {"__file__", "__conditional_annotations__", *dir(builtins)} == set()
         ), change.breaks
+
+
+def test_a_changed_function_accepts_the_arguments_of_the_original():
+    """A TypeError in another process, or one that the product catches, would also count as a caught bug."""
+    stale = []
+    for change in (change for change in CHANGES if not change.is_in_c):
+        original = parameters(mutation.module_file(ROOT, change.where).read_text(), change.where.partition(":")[2])
+        changed = parameters(mutation.changed_end(change), "changed")
+        if original and changed and not accepts(changed, original):
+            stale.append(change.breaks)
+
+    assert stale == []
+
+
+def parameters(code, qualified_name):
+    """Return the parameters of a function, method or named lambda, or None if the name stands for something else."""
+    node = ast.parse(code)
+    for name in qualified_name.split("."):
+        children = getattr(node, "body", ())
+        definitions = {child.name: child for child in children if hasattr(child, "name")}
+        definitions |= {ast.unparse(c.targets[0]): c.value for c in children if isinstance(c, ast.Assign)}
+        node = definitions.get(name)
+    return node.args if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda) else None
+
+
+def accepts(changed, original):
+    needed, offered = (len(each.posonlyargs + each.args) for each in (original, changed))
+    takes_positional = changed.vararg or (not original.vararg and offered >= needed)
+    names = {parameter.arg for parameter in changed.args + changed.kwonlyargs}
+    return takes_positional and (changed.kwarg or all(parameter.arg in names for parameter in original.kwonlyargs))
 
 
 def global_names(table):

@@ -76,7 +76,7 @@ def changed(ca_cert):
     Change(
         "a program with a certificate of the company's authority passes for a controller",
         "dbaccessor.network.tls.signing:_constrain_to_names",
-        "lambda leaf: x509.NameConstraints([x509.RFC822Name(_NOWHERE)], None)",
+        "lambda *certificates: x509.NameConstraints([x509.RFC822Name(_NOWHERE)], None)",
         "tests/unit/controller/api/test_external_ca.py::test_the_link_permits_no_other_names_and_no_member_of_the_cluster",
     ),
     Change(

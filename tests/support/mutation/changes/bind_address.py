@@ -13,8 +13,8 @@ CHANGES = (
         "of two possible addresses the charm guesses one",
         "addresses.bind_address:choose",
         """
-def changed(candidates):
-    choice = original(candidates)
+def changed(*args, **kwargs):
+    choice = original(*args, **kwargs)
     return Unique(choice.candidates[0].address, choice.usable_addresses) if isinstance(choice, Ambiguous) else choice
 """,
         "tests/unit/charm/addresses/test_bind_address.py::test_two_local_addresses_are_ambiguous_and_name_the_remedy",

@@ -30,7 +30,7 @@ async def changed(route, connection, mark, deadline):
         "a transaction is replayed without asking whether it has committed",
         "dbaccessor.client.core.marking:_resolve_once",
         """
-async def changed(route, mark, caller_identity, deadline):
+async def changed(route, mark, caller_identity, deadline, failures):
     return None
 """,
         f"{_TESTS}::test_a_pruned_mark_leaves_the_commit_in_doubt",

@@ -19,7 +19,10 @@ CHANGES = (
     Change(
         "a transaction on the replica believes a deposed leader",
         "dbaccessor.client.local_reads.replica_client:ReplicaClient.has_leaders_state",
-        "lambda self, leader, term, index, terms: original(self, leader, term, index, dict.fromkeys(terms, 0))",
+        """
+def changed(self, leader, term, index, witness_terms, wait_seconds=None):
+    return original(self, leader, term, index, dict.fromkeys(witness_terms, 0), wait_seconds)
+""",
         f"{_PROOF}::test_a_witness_in_a_newer_term_forbids_the_transaction",
     ),
     Change(

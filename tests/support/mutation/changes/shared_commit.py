@@ -148,7 +148,7 @@ async def changed(self, lost, mark, doubt):
     Change(
         "a shared write is left in doubt at its deadline",
         "dbaccessor.client.core.sharing:commit",
-        "lambda connection, call, mark, seconds, limit_seconds: original(connection, call, mark, seconds, 0)",
+        "lambda connection, call, mark, seconds, _, **more: original(connection, call, mark, seconds, 0, **more)",
         f"{_CLIENT}::test_a_statement_that_misses_its_deadline_is_not_in_doubt",
     ),
 )

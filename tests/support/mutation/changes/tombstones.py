@@ -8,7 +8,7 @@ CHANGES = (
     Change(
         "an open connection continues on the empty remains of a dropped database",
         "dbaccessor.client.aio.tombstones:seal",
-        "lambda tx: schema.empty(tx)",
+        "lambda tx, incarnation=None: schema.empty(tx)",
         f"{_TESTS}test_an_open_connection_cannot_write_to_a_dropped_database[False-True]",
     ),
     Change(
