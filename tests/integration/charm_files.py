@@ -31,7 +31,7 @@ def released(packed: Path, folder: Path, commit: str) -> Path:
     archive = subprocess.run(["git", "-C", ROOT, "archive", commit, *parts], check=True, stdout=subprocess.PIPE).stdout
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         files = {entry.name: tar.extractfile(entry).read() for entry in tar if entry.isfile()}
-    if commit == releases.COMMITS["0.5.0"]:  # It needs `setsid`, which some builds of Python lack.
+    if commit != releases.COMMITS[releases.PREVIOUS]:  # Early releases need `setsid`, which some builds of Python lack.
         files["src/workload.py"] = files["src/workload.py"].replace(b"setsid=True", b"setpgroup=0")
     with zipfile.ZipFile(packed) as charm:
         if commit in releases.WITH_A_RECIPE:
