@@ -18,6 +18,7 @@ from system import typed_commands
 
 ROOT = Path(__file__).resolve().parents[2]
 _METADATA_FILES = ("metadata.yaml", "config.yaml", "actions.yaml")
+_CHARM_LIBRARY = "lib/charms/ha_controller/v0/database.py"
 
 
 def newer(packed: Path, folder: Path) -> Path:
@@ -57,9 +58,10 @@ def model_count(packed: Path, folder: Path) -> Path:
     return _build_charm(packed, folder, ROOT / "docs" / "examples" / "model-count")
 
 
-def notebook(packed: Path, folder: Path) -> Path:
-    """Return a charm that consumes a database, using the charm library and the client from `packed`."""
-    return _build_support_charm(packed, folder, "notebook")
+def notebook(packed: Path, folder: Path, *, library_from: Path | None = None) -> Path:
+    """Return a charm that consumes a database, using the client and by default the charm library from `packed`."""
+    with zipfile.ZipFile(library_from or packed) as charm:
+        return _build_support_charm(packed, folder, "notebook", {_CHARM_LIBRARY: charm.read(_CHARM_LIBRARY)})
 
 
 def s3_provider(packed: Path, folder: Path) -> Path:
@@ -121,7 +123,7 @@ def _build_charm(
 def _repack(packed: Path, target: Path, excluded: tuple[str, ...], files: Mapping[str, bytes]) -> Path:
     with zipfile.ZipFile(packed) as old, zipfile.ZipFile(target, "w") as new:
         for entry in old.infolist():
-            if entry.filename.partition("/")[0] not in excluded:
+            if entry.filename.partition("/")[0] not in excluded and entry.filename not in files:
                 new.writestr(entry, old.read(entry))
         for name, content in files.items():
             entry = zipfile.ZipInfo(name)

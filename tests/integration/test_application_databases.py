@@ -8,6 +8,8 @@ import charm_files
 import pytest
 from deployment import APP, Deployment, until
 
+from samples import releases
+
 pytestmark = pytest.mark.long
 
 LEADER = f"{APP}/leader"
@@ -15,8 +17,10 @@ LEADER = f"{APP}/leader"
 
 def test_an_application_with_the_released_library_keeps_database_and_credential(deployment: Deployment, tmp_path: Path):
     juju = deployment.juju
-    released = charm_files.released(deployment.charm, tmp_path, "a271cc13")
-    notebook = charm_files.notebook(released, tmp_path)
+    released = charm_files.released(deployment.charm, tmp_path, releases.COMMITS["0.5.0"])
+    # As the upgrade guide requires, the application already has the previous release's client.
+    previous = charm_files.released(deployment.charm, tmp_path, releases.COMMITS[releases.PREVIOUS])
+    notebook = charm_files.notebook(previous, tmp_path, library_from=released)
     deployment.deploy(3, released)
     juju.deploy(notebook, "notes")
     relate(deployment, "notes", "app-notes")
