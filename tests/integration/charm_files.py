@@ -19,6 +19,11 @@ from system import typed_commands
 ROOT = Path(__file__).resolve().parents[2]
 _METADATA_FILES = ("metadata.yaml", "config.yaml", "actions.yaml")
 _CHARM_LIBRARY = "lib/charms/ha_controller/v0/database.py"
+# Early releases make two calls that conda-forge's builds of Python lack.
+_PORTABLE_CALLS = {
+    b"setsid=True": b"setpgroup=0",
+    b'os.memfd_create("tls", os.MFD_CLOEXEC)': b'__import__("ctypes").CDLL(None).memfd_create(b"tls", 1)',
+}
 
 
 def newer(packed: Path, folder: Path) -> Path:
@@ -32,8 +37,9 @@ def released(packed: Path, folder: Path, commit: str) -> Path:
     archive = subprocess.run(["git", "-C", ROOT, "archive", commit, *parts], check=True, stdout=subprocess.PIPE).stdout
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         files = {entry.name: tar.extractfile(entry).read() for entry in tar if entry.isfile()}
-    if commit != releases.COMMITS[releases.PREVIOUS]:  # Early releases need `setsid`, which some builds of Python lack.
-        files["src/workload.py"] = files["src/workload.py"].replace(b"setsid=True", b"setpgroup=0")
+    if commit != releases.COMMITS[releases.PREVIOUS]:
+        for call, equivalent in _PORTABLE_CALLS.items():
+            files = {name: content.replace(call, equivalent) for name, content in files.items()}
     with zipfile.ZipFile(packed) as charm:
         if commit in releases.WITH_A_RECIPE:
             files[releases.ENGINE] = releases.engine_of(commit).read_bytes()
