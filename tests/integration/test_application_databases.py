@@ -18,15 +18,15 @@ LEADER = f"{APP}/leader"
 def test_an_application_with_the_released_library_keeps_database_and_credential(deployment: Deployment, tmp_path: Path):
     juju = deployment.juju
     released = charm_files.released(deployment.charm, tmp_path, releases.COMMITS["0.5.0"])
-    # As the upgrade guide requires, the application already has the previous release's client.
-    previous = charm_files.released(deployment.charm, tmp_path, releases.COMMITS[releases.PREVIOUS])
-    notebook = charm_files.notebook(previous, tmp_path, library_from=released)
     deployment.deploy(3, released)
-    juju.deploy(notebook, "notes")
+    juju.deploy(charm_files.notebook(released, tmp_path), "notes")
     relate(deployment, "notes", "app-notes")
     assert add_note(deployment, "notes", "before") == "before"
     credential = read_credential(deployment)
 
+    # The members will refuse the old client, but the old charm library must keep working.
+    notebook = charm_files.notebook(deployment.charm, tmp_path, library_from=released)
+    juju.refresh("notes", path=notebook)
     deployment.refresh_with_full_stop()
 
     until("the leader has recorded the request", lambda: listed(deployment)["app-notes"]["request"] == "notes")
