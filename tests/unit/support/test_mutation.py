@@ -72,7 +72,9 @@ def accepts(changed, original):
     needed, offered = (len(each.posonlyargs + each.args) for each in (original, changed))
     takes_positional = changed.vararg or (not original.vararg and offered >= needed)
     names = {parameter.arg for parameter in changed.args + changed.kwonlyargs}
-    return takes_positional and (changed.kwarg or all(parameter.arg in names for parameter in original.kwonlyargs))
+    takes_keywords = changed.kwarg or all(parameter.arg in names for parameter in original.kwonlyargs)
+    required = original.kw_defaults.count(None) + needed - len(original.defaults)
+    return takes_positional and takes_keywords and offered - len(changed.defaults) <= required
 
 
 def global_names(table):

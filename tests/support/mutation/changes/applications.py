@@ -136,7 +136,7 @@ CHANGES = (
     Change(
         "a dropped database keeps its pages",
         "dbaccessor.client.aio.shrinking:shrink",
-        "lambda connector, name, deadline_seconds: asyncio.sleep(0, True)",
+        "lambda *_, **__: asyncio.sleep(0, True)",
         _UPKEEP + "test_interrupted_drop_exposes_no_partial_data_and_is_completed",
     ),
 )
