@@ -69,6 +69,7 @@ def parameters(code, qualified_name):
 
 
 def accepts(changed, original):
+    """Return whether `changed` takes every argument that `original` takes, and requires no more of them."""
     needed, offered = (len(each.posonlyargs + each.args) for each in (original, changed))
     takes_positional = changed.vararg or (not original.vararg and offered >= needed)
     names = {parameter.arg for parameter in changed.args + changed.kwonlyargs}
